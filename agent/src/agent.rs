@@ -8,13 +8,14 @@ use std::time::Duration;
 use anyhow::Context as _;
 use config::{Config, Format, Loaded, MergedValues, Problems, Source};
 use http_api::control::{ControlHandle, ControlRequest, ReceivedSignal, Signals};
+use model::{PendingSetting, Reloaded};
 use telemetry::log;
 use tokio::sync::mpsc;
 use verdict::reload::ReloadReport;
 
 use crate::auto_config::{self, AutoConfigResult};
-use crate::metrics;
 use crate::start::{self, RunningAgent};
+use crate::{metrics, reload_socket};
 
 /// Timeout for announcing the departure to the other members.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -38,6 +39,8 @@ struct Settings {
     initial: MergedValues,
     /// Values of the last successful reload.
     loaded: MergedValues,
+    /// Settings of the last successful reload that are not in force.
+    pending: Vec<PendingSetting>,
 }
 
 impl Settings {
@@ -49,8 +52,7 @@ impl Settings {
                 first.map(|it| it.origin.to_string()).unwrap_or_default(),
             );
         }
-        let pending = self.initial.awaiting_restart(&self.loaded);
-        match Vec::from_iter(pending.map(|it| it.key)).join(", ") {
+        match Vec::from_iter(self.pending.iter().map(|it| it.key.as_str())).join(", ") {
             keys if keys.is_empty() => ReloadReport::Applied,
             keys => ReloadReport::NeedsRestart(keys),
         }
@@ -99,9 +101,11 @@ pub async fn run(loaded: Loaded, read_again: ReadAgain) -> anyhow::Result<StopMo
     };
     let (control, queue) = ControlHandle::channel();
     let debug_config = loaded.debug_config();
-    let mut settings = Settings { initial: loaded.settings.clone(), loaded: loaded.settings };
+    let mut settings =
+        Settings { initial: loaded.settings.clone(), loaded: loaded.settings, pending: Vec::new() };
     let config = Arc::new(loaded.config);
-    let mut parts = start::start(config.clone(), debug_config, control, issued).await?;
+    let mut parts = start::start(config.clone(), debug_config, control.clone(), issued).await?;
+    let _reload_socket = reload_socket::serve(control)?;
     let _pid_file = config.pid_file.as_deref().map(PidFile::write).transpose()?;
     tracing::info!(target: "agent::agent", "Consul agent running!");
     let reread = || read_again(&received);
@@ -281,12 +285,13 @@ async fn reload(
     parts: &RunningAgent,
     settings: &mut Settings,
     read_again: ConfigLoader<'_>,
-) -> Result<(), String> {
+) -> Result<Reloaded, String> {
     parts.notifier.reloading();
     let reloaded = use_new_settings(parts, settings, read_again).await;
     parts.notifier.reloaded();
     parts.reload_report.send_replace(settings.report(reloaded.as_ref().err()));
-    reloaded.map_err(|error| error.to_string())
+    reloaded.map_err(|error| format!("{error:#}"))?;
+    Ok(Reloaded { needs_restart: settings.pending.clone() })
 }
 
 /// Reloads the configuration and applies the settings that can change at run time. The log names
@@ -301,10 +306,12 @@ async fn use_new_settings(
     for warning in warnings {
         tracing::warn!(target: "agent::agent", "{warning}");
     }
+    // A mistake in a watch or a certificate must change nothing.
+    let watches = parts.watches.prepare(config)?;
+    parts.tls.reload(&config.tls)?;
     log::set_level(config.log_level.as_str())?;
     parts.rates.configure(&config.limits);
     parts.http_connections.set_max(config.limits.http_max_conns_per_client as usize);
-    parts.tls.reload(&config.tls)?;
     parts.dns.store(Arc::new(parts.dns.load().reconfigured(config)));
     parts.tokens.configure(config.acl.tokens.clone());
     metrics::refilter(config);
@@ -314,14 +321,22 @@ async fn use_new_settings(
     parts.local.reconfigure(&config.node_meta, config.discard_check_output);
     let (services, checks) = start::definitions(config, &parts.tokens)?;
     parts.local.reload(&services, &checks).await?;
-    parts.watches.replace(config)?;
+    parts.watches.replace(watches);
     for setting in settings.loaded.changed(new).filter(|it| it.reloadable) {
         tracing::info!(target: "agent::agent", key = setting.key, "Setting changed");
     }
-    for setting in settings.loaded.awaiting_restart(new) {
+    // After a rotation with `consul keyring`, the files follow the key that is already in force.
+    let key = config.gossip_encryption.key.as_deref();
+    let uses_key = key.is_some_and(|key| parts.lan.is_primary_key(key));
+    let pending = settings.initial.awaiting_restart(new);
+    settings.pending = pending
+        .filter(|it| !(it.key == "encrypt" && uses_key))
+        .map(|it| PendingSetting { key: it.key.to_owned(), protects_access: it.protects_access })
+        .collect();
+    for setting in &settings.pending {
         tracing::warn!(
             target: "agent::agent",
-            key = setting.key,
+            key = setting.key.as_str(),
             "Setting changed in the configuration; restart the agent to apply it"
         );
     }

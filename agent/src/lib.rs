@@ -16,6 +16,7 @@ pub mod data_dir;
 mod fixed_metrics;
 mod memory;
 mod metrics;
+mod reload_socket;
 pub mod running_server;
 mod serf_pools;
 mod sharing;

@@ -23,7 +23,7 @@ use http_api::control::ControlHandle;
 use http_api::{AgentContext, HttpState};
 use local::events::Events;
 use local::remote_exec::RemoteExec;
-use local::watch::run::Watches;
+use local::watch::run::{ReadyWatch, Watches};
 use local::{CheckSpec, LocalAgent, ServiceSpec, StandaloneCheckSpec, watch};
 use model::{Json, NodeName, Token};
 use raft::lock::DataDirLock;
@@ -425,28 +425,35 @@ fn remember_servers(tasks: &Tasks, directory: &Directory) {
 }
 
 /// Runner for the watches of the configuration.
-#[derive(Default)]
-pub struct WatchRunner(Watches);
+pub struct WatchRunner {
+    watches: Watches,
+    /// Configuration at the start, which has the addresses that the agent listens on.
+    initial: Arc<Config>,
+}
 
 impl WatchRunner {
     /// Starts the watches of a configuration.
-    fn run(config: &Config) -> Result<Self> {
-        let runner = Self::default();
-        runner.replace(config)?;
+    fn run(config: &Arc<Config>) -> Result<Self> {
+        let watches = Watches::new(Arc::new(CheckTls::new(TlsSettings::default())));
+        let runner = Self { watches, initial: Arc::clone(config) };
+        runner.replace(runner.prepare(config)?);
         Ok(runner)
     }
 
-    /// Replaces the running watches by the watches of a configuration. They send their requests to
-    /// this agent over HTTP.
-    pub(crate) fn replace(&self, config: &Config) -> Result<()> {
+    /// Checks the watches of a configuration. They send their requests to this agent over HTTP.
+    pub(crate) fn prepare(&self, config: &Config) -> Result<Vec<ReadyWatch>> {
         let planned = watch::run::plan(&config.watches)?;
-        let tls = Arc::new(CheckTls::new(TlsSettings::default()));
-        self.0.replace(planned, || own_client(config), &tls)
+        watch::run::connect(planned, || own_client(&self.initial, &config.tls))
+    }
+
+    /// Replaces the running watches.
+    pub(crate) fn replace(&self, watches: Vec<ReadyWatch>) {
+        self.watches.replace(watches);
     }
 }
 
 /// Returns a client for this agent's own API: over HTTP, or else a Unix socket, or else HTTPS.
-fn own_client(config: &Config) -> Result<client::Client> {
+fn own_client(config: &Config, tls: &config::Tls) -> Result<client::Client> {
     let reachable = |scheme: &str, addresses: Vec<std::net::SocketAddr>| {
         let mut address = *addresses.first()?;
         if address.ip().is_unspecified() {
@@ -463,7 +470,7 @@ fn own_client(config: &Config) -> Result<client::Client> {
         .or_else(|| reachable("https", config.https_addrs()));
     let address =
         address.context("watches need the HTTP API of the agent; set ports.http or ports.https")?;
-    let https = &config.tls.https;
+    let https = &tls.https;
     let tls = TlsSettings {
         ca_file: https.ca_file.clone(),
         ca_path: https.ca_path.clone(),

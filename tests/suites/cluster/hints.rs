@@ -146,7 +146,7 @@ fn a_refused_reload_of_a_client_is_a_finding_until_a_reload_succeeds() {
     expect(&server, ROOT, "troubleshoot cluster", 2, &[finding]);
     let members = server.get_json(&format!("/v1/agent/members?token={ROOT}")).to_string();
     assert!(!members.contains("web.hcl"), "{members}");
-    assert!(reload("enable_local_script_checks = true"));
+    assert!(!reload("enable_local_script_checks = true"), "it protects access");
     let hint = "hint*client*a reload cannot apply (enable_local_script_checks)";
     expect(&server, ROOT, "troubleshoot cluster", 0, &[hint]);
     assert!(reload(""));

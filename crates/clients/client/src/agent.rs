@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use model::{AgentMember, HealthCheck, Json, TextMap};
+use model::{AgentMember, HealthCheck, Json, Reloaded, TextMap};
 
 use crate::error::Error;
 use crate::query::{QueryOptions, Target};
@@ -126,9 +126,14 @@ impl Client {
         Ok(fired["ID"].as_str().unwrap_or_default().to_owned())
     }
 
-    /// Reloads the configuration of the agent.
-    pub async fn reload(&self) -> Result<(), Error> {
-        self.command(agent("reload")).await
+    /// Reloads the configuration of the agent, and returns the settings that are not in force.
+    pub async fn reload(&self) -> Result<Reloaded, Error> {
+        let to = agent("reload");
+        let reply = self.put(&to, Bytes::new()).await?;
+        if reply.body.is_empty() {
+            return Ok(Reloaded::default());
+        }
+        Ok(decode_response(&to.text(), &reply)?.rows)
     }
 
     /// Returns the log level of the agent.

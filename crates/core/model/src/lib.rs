@@ -119,7 +119,7 @@ pub use meta::{InvalidMeta, META_PAIRS_MAX, META_VALUE_MAX, validate_meta};
 pub use migration::{MigrationPhase, MigrationStatus};
 pub use multi_error::multi_error;
 pub use node::Node;
-pub use operator::{RaftConfiguration, RaftServer};
+pub use operator::{PendingSetting, RaftConfiguration, RaftServer, Reloaded};
 pub use peering::{
     ExportRouting, ExportTarget, ExportVersion, ImportedService, MeshPeer, Peering, PeeringState,
     is_peering_server_name, peering_server_name,

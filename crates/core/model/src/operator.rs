@@ -36,3 +36,21 @@ pub struct RaftConfiguration {
     /// Log index of the configuration.
     pub index: u64,
 }
+
+/// Result of a reload whose files were accepted.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Reloaded {
+    /// Settings that differ from the ones in force, and that only a restart applies.
+    pub needs_restart: Vec<PendingSetting>,
+}
+
+/// Changed setting that is not in force.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct PendingSetting {
+    /// Name of the setting, such as `acl.default_policy`.
+    pub key: String,
+    /// True if the setting decides who can reach or use the agent or its data.
+    pub protects_access: bool,
+}

@@ -106,7 +106,9 @@ endpoints:
 - name: PUT /v1/agent/reload
   permission: '`agent:write`'
   about: This applies services, checks and the other [reloadable settings](../configuration.md). If
-    the files are invalid, the response has status 500 and lists the errors.
+    the files are invalid, the response has status 500 and lists the errors. If all settings are in
+    force, it has no body. Otherwise, its status is still 200, and its body names the settings that
+    need a restart, as in `{"NeedsRestart":[{"Key":"acl.default_policy","ProtectsAccess":true}]}`.
   example: |
     $ curl -X PUT localhost:8500/v1/agent/reload
 

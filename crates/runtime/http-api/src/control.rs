@@ -1,5 +1,6 @@
 //! Control of a running agent: leave and reload requests from the HTTP API, and signals.
 
+use model::Reloaded;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, oneshot};
 
@@ -12,7 +13,7 @@ pub enum ControlRequest {
     /// Leave the cluster, respond, then exit with status 0.
     Leave(oneshot::Sender<()>),
     /// Reload the configuration. The response contains the error, if any.
-    Reload(oneshot::Sender<Result<(), String>>),
+    Reload(oneshot::Sender<Result<Reloaded, String>>),
 }
 
 /// Handle for sending requests to the agent. Cheap to clone.
@@ -51,7 +52,7 @@ impl ControlHandle {
     ///
     /// # Errors
     /// If the configuration is invalid. The current one remains in effect.
-    pub async fn reload(&self) -> Result<(), ReloadError> {
+    pub async fn reload(&self) -> Result<Reloaded, ReloadError> {
         let (done, reloaded) = oneshot::channel();
         self.0.send(ControlRequest::Reload(done)).await.map_err(|_| ReloadError::Stopping)?;
         reloaded.await.map_err(|_| ReloadError::Stopping)?.map_err(ReloadError::Invalid)

@@ -355,6 +355,12 @@ impl Pool {
         self.0.shared.write(|inner, now| inner.core.problems(now))
     }
 
+    /// Returns whether this node encrypts its gossip with a key.
+    #[must_use]
+    pub fn is_primary_key(&self, key: &[u8]) -> bool {
+        self.0.shared.read(GossipCore::keys).first().is_some_and(|primary| primary == key)
+    }
+
     /// Returns short hashes of the gossip keys, the primary key first.
     pub fn key_hashes(&self) -> Vec<String> {
         let keys = self.0.shared.read(GossipCore::keys);

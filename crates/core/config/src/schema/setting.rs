@@ -58,6 +58,9 @@ pub struct Setting {
     pub doc: &'static str,
     /// A reload applies changes.
     pub reloadable: bool,
+    /// The setting decides who can reach or use the agent or its data. `consul reload` fails while
+    /// a change to it is not in force.
+    pub protects_access: bool,
     /// The setting only forms or recovers a cluster, so it can be removed without a restart.
     pub is_used_once: bool,
     /// Support.
@@ -79,6 +82,7 @@ impl Setting {
             flag: "",
             doc,
             reloadable: false,
+            protects_access: false,
             is_used_once: false,
             support: Support::Works,
         }
@@ -94,6 +98,10 @@ impl Setting {
 
     pub(super) const fn reloadable(self) -> Self {
         Self { reloadable: true, ..self }
+    }
+
+    pub(super) const fn protective(self) -> Self {
+        Self { protects_access: true, ..self }
     }
 
     pub(super) const fn used_once(self) -> Self {

@@ -18,13 +18,14 @@ const fn row(
 pub(super) static SETTINGS: &[Setting] = &[
     // Identity.
     row("datacenter", Text, "\"dc1\"", "Name of the agent's datacenter.").flag("datacenter"),
-    row("primary_datacenter", Text, "\"\"", "Datacenter that owns ACLs, config entries and intentions; defaults to the agent's own."),
+    row("primary_datacenter", Text, "\"\"", "Datacenter that owns ACLs, config entries and intentions; defaults to the agent's own.").protective(),
     row(
         "acl_datacenter",
         Text,
         "\"\"",
         "Old name of primary_datacenter, which also enables ACLs unless acl.enabled is set.",
-    ),
+    )
+    .protective(),
     row("node_name", Text, "\"\"", "Name of this node, unique in the cluster; defaults to the host name.").flag("node"),
     row("node_id", Text, "\"\"", "UUID of this node; defaults to the one in the data directory, or a new one.")
         .flag("node-id"),
@@ -54,24 +55,24 @@ pub(super) static SETTINGS: &[Setting] = &[
     row("disable_host_node_id", Bool, "true", "Use a random node ID instead of deriving it from the host.")
         .flag("disable-host-node-id"),
     // Listen and advertise addresses.
-    row("bind_addr", Text, "\"0.0.0.0\"", "Address to listen on for traffic between agents.").flag("bind"),
+    row("bind_addr", Text, "\"0.0.0.0\"", "Address to listen on for traffic between agents.").protective().flag("bind"),
     row("advertise_addr", Text, "\"\"", "Address that other agents use to reach this one; defaults to the bind address.")
         .flag("advertise"),
     row("advertise_addr_wan", Text, "\"\"", "Address advertised to other datacenters; defaults to advertise_addr.")
         .flag("advertise-wan"),
-    row("client_addr", Text, "\"127.0.0.1\"", "Addresses to listen on for HTTP and DNS, separated by spaces.").flag("client"),
-    row("addresses.dns", Text, "\"\"", "Addresses to listen on for DNS; defaults to client_addr."),
-    row("addresses.http", Text, "\"\"", "Addresses to listen on for HTTP; defaults to client_addr."),
-    row("ports.dns", Int, "8600", "Port for DNS; 0 or -1 disables it.").flag("dns-port"),
-    row("ports.http", Int, "8500", "Port for HTTP; 0 or -1 disables it.").flag("http-port"),
-    row("addresses.https", Text, "\"\"", "Addresses to listen on for HTTPS; defaults to client_addr."),
-    row("ports.https", Int, "-1", "Port for HTTPS; 0 or -1 disables it. Requires cert_file and key_file.")
+    row("client_addr", Text, "\"127.0.0.1\"", "Addresses to listen on for HTTP and DNS, separated by spaces.").protective().flag("client"),
+    row("addresses.dns", Text, "\"\"", "Addresses to listen on for DNS; defaults to client_addr.").protective(),
+    row("addresses.http", Text, "\"\"", "Addresses to listen on for HTTP; defaults to client_addr.").protective(),
+    row("ports.dns", Int, "8600", "Port for DNS; 0 or -1 disables it.").protective().flag("dns-port"),
+    row("ports.http", Int, "8500", "Port for HTTP; 0 or -1 disables it.").protective().flag("http-port"),
+    row("addresses.https", Text, "\"\"", "Addresses to listen on for HTTPS; defaults to client_addr.").protective(),
+    row("ports.https", Int, "-1", "Port for HTTPS; 0 or -1 disables it. Requires cert_file and key_file.").protective()
         .flag("https-port"),
-    row("unix_sockets.user", Text, "\"\"", "Owner of unix sockets, as a name or ID; defaults to the agent's user."),
-    row("unix_sockets.group", Text, "\"\"", "Group of unix sockets, as a name or ID; defaults to the agent's group."),
-    row("unix_sockets.mode", Text, "\"\"", "File mode of unix sockets, in octal; the default depends on the umask."),
+    row("unix_sockets.user", Text, "\"\"", "Owner of unix sockets, as a name or ID; defaults to the agent's user.").protective(),
+    row("unix_sockets.group", Text, "\"\"", "Group of unix sockets, as a name or ID; defaults to the agent's group.").protective(),
+    row("unix_sockets.mode", Text, "\"\"", "File mode of unix sockets, in octal; the default depends on the umask.").protective(),
     // TLS.
-    row("enable_agent_tls_for_checks", Bool, "false", "Use ca_file and cert_file for checks over TLS."),
+    row("enable_agent_tls_for_checks", Bool, "false", "Use ca_file and cert_file for checks over TLS.").protective(),
     row("limits.https_handshake_timeout", Duration, "\"5s\"", "Timeout of TLS handshakes on HTTPS connections."),
     row(
         "ports.sidecar_min_port",
@@ -82,20 +83,20 @@ pub(super) static SETTINGS: &[Setting] = &[
     row("ports.sidecar_max_port", Int, "21255", "Last port for sidecar services without a port."),
     row("ports.expose_min_port", Int, "21500", "First port for checks that are exposed through proxies."),
     row("ports.expose_max_port", Int, "21755", "Last port for checks that are exposed through proxies."),
-    row("ports.serf_lan", Int, "8301", "Port for LAN gossip.").flag("serf-lan-port"),
+    row("ports.serf_lan", Int, "8301", "Port for LAN gossip.").protective().flag("serf-lan-port"),
     row("ports.serf_lan_advertised", Int, "0", "Port that other agents use for LAN gossip, if it is forwarded to ports.serf_lan; 0 for that port.").flag("serf-lan-advertised-port"),
-    row("ports.serf_wan", Int, "8302", "Port for WAN gossip; 0 or -1 disables it.").flag("serf-wan-port"),
-    row("ports.server", Int, "8300", "Port for RPC between agents.").flag("server-port"),
+    row("ports.serf_wan", Int, "8302", "Port for WAN gossip; 0 or -1 disables it.").protective().flag("serf-wan-port"),
+    row("ports.server", Int, "8300", "Port for RPC between agents.").protective().flag("server-port"),
     row("advertise_addr_ipv4", Text, "\"\"", "Additional IPv4 address advertised in the LAN pool."),
     row("advertise_addr_ipv6", Text, "\"\"", "Additional IPv6 address advertised in the LAN pool."),
     row("advertise_addr_wan_ipv4", Text, "\"\"", "Additional IPv4 address advertised in the WAN pool."),
     row("advertise_addr_wan_ipv6", Text, "\"\"", "Additional IPv6 address advertised in the WAN pool."),
-    row("serf_lan_allowed_cidrs", TextList, "[]", "Networks from which agents can join the LAN pool, in CIDR notation; empty allows all.")
+    row("serf_lan_allowed_cidrs", TextList, "[]", "Networks from which agents can join the LAN pool, in CIDR notation; empty allows all.").protective()
         .flag("serf-lan-allowed-cidrs"),
-    row("serf_wan_allowed_cidrs", TextList, "[]", "Networks from which servers can join the WAN pool, in CIDR notation; empty allows all.")
+    row("serf_wan_allowed_cidrs", TextList, "[]", "Networks from which servers can join the WAN pool, in CIDR notation; empty allows all.").protective()
         .flag("serf-wan-allowed-cidrs"),
-    row("serf_lan", Text, "\"\"", "Address to listen on for LAN gossip; defaults to the bind address.").flag("serf-lan-bind"),
-    row("serf_wan", Text, "\"\"", "Address to listen on for WAN gossip; defaults to the bind address.").flag("serf-wan-bind"),
+    row("serf_lan", Text, "\"\"", "Address to listen on for LAN gossip; defaults to the bind address.").protective().flag("serf-lan-bind"),
+    row("serf_wan", Text, "\"\"", "Address to listen on for WAN gossip; defaults to the bind address.").protective().flag("serf-wan-bind"),
     row("discovery_max_stale", Duration, "\"0s\"", "Let any server answer catalog and health requests if its data is at most this old."),
     row(
         "translate_wan_addrs",
@@ -136,8 +137,8 @@ pub(super) static SETTINGS: &[Setting] = &[
         "Log file; the time is added to its name, as in `consul-TIME.log`. A path that ends with `/` is a directory.",
     )
     .flag("log-file"),
-    row("audit.enabled", Bool, "false", "Record each request to the HTTP API."),
-    row("audit.sink", Any, "{}", "Destination of the audit log: one named sink of type file."),
+    row("audit.enabled", Bool, "false", "Record each request to the HTTP API.").protective(),
+    row("audit.sink", Any, "{}", "Destination of the audit log: one named sink of type file.").protective(),
     row("log_rotate_bytes", Int, "0", "Rotate the log file at this size in bytes; 0 disables it.")
         .flag("log-rotate-bytes"),
     row("log_rotate_duration", Duration, "\"24h\"", "Rotate the log file after this time; 0s disables it.")
@@ -182,7 +183,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         "Fraction of requests without a trace context to trace, from 0 to 1.",
     ),
     row("pid_file", Text, "\"\"", "File for the process ID.").flag("pid-file"),
-    row("enable_debug", Bool, "false", "Serve profiles at /debug/pprof/ where ACLs are disabled."),
+    row("enable_debug", Bool, "false", "Serve profiles at /debug/pprof/ where ACLs are disabled.").protective(),
     // DNS.
     row("domain", Text, "\"consul.\"", "Domain for DNS lookups.").flag("domain"),
     row("alt_domain", Text, "\"\"", "Alternative domain for DNS lookups.").flag("alt-domain"),
@@ -218,9 +219,9 @@ pub(super) static SETTINGS: &[Setting] = &[
     row("watches", Definitions(&WATCH), "[]", "Queries to watch, and the handlers to run when their results change.")
         .reloadable(),
     row("checks", Definitions(&CHECK), "[]", "Health checks of this node.").alias("check").reloadable(),
-    row("enable_script_checks", Bool, "false", "Allow script checks in configuration files and over HTTP.")
+    row("enable_script_checks", Bool, "false", "Allow script checks in configuration files and over HTTP.").protective()
         .flag("enable-script-checks"),
-    row("enable_local_script_checks", Bool, "false", "Allow script checks in configuration files; defaults to enable_script_checks.")
+    row("enable_local_script_checks", Bool, "false", "Allow script checks in configuration files; defaults to enable_script_checks.").protective()
         .flag("enable-local-script-checks"),
     row("check_update_interval", Duration, "\"5m\"", "Maximum delay before a change in check output, without a status change, is sent to the servers."),
     row("check_output_max_size", Int, "4096", "Maximum size of the stored output of a check, in bytes.")
@@ -248,7 +249,7 @@ pub(super) static SETTINGS: &[Setting] = &[
     row("raft_snapshot_threshold", Int, "16384", "Number of Raft log entries between snapshots.").reloadable(),
     row("raft_snapshot_interval", Duration, "\"5s\"", "Interval for checking whether a Raft snapshot is due.").reloadable(),
     row("raft_trailing_logs", Int, "10240", "Number of Raft log entries to keep after a snapshot.").reloadable(),
-    row("connect.enabled", Bool, "true", "Enable the certificate authority of the service mesh (servers only)."),
+    row("connect.enabled", Bool, "true", "Enable the certificate authority of the service mesh (servers only).").protective(),
     row("connect.ca_provider", Text, "\"\"", "Provider of a new certificate authority: consul, the built-in one, or vault."),
     row("connect.ca_config", Any, "{}", "Settings of a new certificate authority; use the API to change them later."),
     row(
@@ -256,7 +257,8 @@ pub(super) static SETTINGS: &[Setting] = &[
         Text,
         "\"\"",
         "Policy for connections without a matching intention: allow or deny; defaults to acl.default_policy, even if ACLs are off.",
-    ),
+    )
+    .protective(),
     row("config_entries.bootstrap", Any, "[]", "Config entries that the leader creates once, unless they exist.").reloadable(),
     row("kv_replication.source_datacenter", Text, "\"\"", "Datacenter from which keys are replicated."),
     row("kv_replication.prefixes", TextList, "[]", "Prefixes of the keys to replicate."),
@@ -266,13 +268,13 @@ pub(super) static SETTINGS: &[Setting] = &[
     row("migration.cert_file", Text, "\"\"", "Client certificate for its servers."),
     row("migration.key_file", Text, "\"\"", "Private key of that certificate."),
     row("migration.tls_server_name", Text, "\"\"", "Name in the certificates of its servers; defaults to the host of each address."),
-    row("shared_services.enabled", Bool, "false", "Store the registrations of the agent API in the cluster, so that applications can use any server (servers only)."),
+    row("shared_services.enabled", Bool, "false", "Store the registrations of the agent API in the cluster, so that applications can use any server (servers only).").protective(),
     row("shared_services.deregister_critical_after", Duration, "\"72h\"", "Time after which a shared instance that fails or sends no heartbeats is removed, unless its check has its own limit; 0s keeps it."),
-    row("external_checks.enabled", Bool, "false", "Run the network checks of external nodes, as consul-esm does (servers only)."),
-    row("cluster_checks.allow", TextList, "[]", "Networks that shared, external and restricted checks can reach although they are local or in a larger denied network, in CIDR notation."),
-    row("cluster_checks.deny", TextList, "[]", "Networks that shared, external and restricted checks cannot reach, in CIDR notation."),
-    row("cluster_checks.allow_ports", TextList, "[]", "Ports that shared, external and restricted checks can reach although agents use them."),
-    row("cluster_checks.restrict_remote", Bool, "false", "Restrict all checks that callers register through the HTTP API, unless they connect from a loopback address or have `acl:write`. The operator sets it."),
+    row("external_checks.enabled", Bool, "false", "Run the network checks of external nodes, as consul-esm does (servers only).").protective(),
+    row("cluster_checks.allow", TextList, "[]", "Networks that shared, external and restricted checks can reach although they are local or in a larger denied network, in CIDR notation.").protective(),
+    row("cluster_checks.deny", TextList, "[]", "Networks that shared, external and restricted checks cannot reach, in CIDR notation.").protective(),
+    row("cluster_checks.allow_ports", TextList, "[]", "Ports that shared, external and restricted checks can reach although agents use them.").protective(),
+    row("cluster_checks.restrict_remote", Bool, "false", "Restrict all checks that callers register through the HTTP API, unless they connect from a loopback address or have `acl:write`. The operator sets it.").protective(),
     row("session_early_expiry", Bool, "false", "End sessions one second after their TTL instead of after twice the TTL. Unsafe for clients that rely on the longer time, such as Patroni."),
     row("session_ttl_min", Duration, "\"10s\"", "Minimum TTL of sessions."),
     row("autopilot.cleanup_dead_servers", Bool, "true", "Remove failed servers from the Raft configuration."),
@@ -289,16 +291,17 @@ pub(super) static SETTINGS: &[Setting] = &[
     row("read_replica", Bool, "false", "Run as a server that answers stale reads, but neither votes nor slows down writes.").flag("read-replica"),
     row("non_voting_server", Bool, "false", "Old name of read_replica.").flag("non-voting-server"),
     // Gossip.
-    row("encrypt", Text, "\"\"", "Gossip encryption key: 16, 24 or 32 bytes in base64.").flag("encrypt"),
+    row("encrypt", Text, "\"\"", "Gossip encryption key: 16, 24 or 32 bytes in base64.").protective().flag("encrypt"),
     row(
         "encrypt_also",
         TextList,
         "[]",
         "Additional gossip keys to accept, for agents that start during a key rotation.",
-    ),
-    row("encrypt_verify_incoming", Bool, "true", "Reject unencrypted gossip if there is a key."),
-    row("encrypt_verify_outgoing", Bool, "true", "Encrypt outgoing gossip if there is a key."),
-    row("disable_keyring_file", Bool, "false", "Do not store gossip keys in the data directory.")
+    )
+    .protective(),
+    row("encrypt_verify_incoming", Bool, "true", "Reject unencrypted gossip if there is a key.").protective(),
+    row("encrypt_verify_outgoing", Bool, "true", "Encrypt outgoing gossip if there is a key.").protective(),
+    row("disable_keyring_file", Bool, "false", "Do not store gossip keys in the data directory.").protective()
         .flag("disable-keyring-file"),
     row("gossip_lan.gossip_interval", Duration, "\"200ms\"", "Interval between gossip rounds."),
     row("gossip_lan.gossip_nodes", Int, "3", "Number of random members that receive each gossip round."),
@@ -315,7 +318,7 @@ pub(super) static SETTINGS: &[Setting] = &[
     row("reconnect_timeout", Duration, "\"72h\"", "Time after which a failed member is removed from the LAN pool; at least 8h."),
     row("advertise_reconnect_timeout", Duration, "\"0s\"", "Time after which the other agents remove this client agent once it has failed; 0s leaves that to their reconnect_timeout."),
     row("reconnect_timeout_wan", Duration, "\"72h\"", "Same as reconnect_timeout, for the WAN pool."),
-    row("disable_remote_exec", Bool, "true", "Ignore `consul exec`, which lets other nodes run commands on this host."),
+    row("disable_remote_exec", Bool, "true", "Ignore `consul exec`, which lets other nodes run commands on this host.").protective(),
     row("disable_coordinates", Bool, "false", "Do not send network coordinates to the servers."),
     // Web page.
     row("ui_config.enabled", Bool, "false", "Enable the web UI.").alias("ui").flag("ui"),
@@ -337,22 +340,25 @@ pub(super) static SETTINGS: &[Setting] = &[
         Text,
         "\"\"",
         "URL of the Prometheus server that the web UI queries through this agent.",
-    ),
+    )
+    .protective(),
     row(
         "ui_config.metrics_proxy.path_allowlist",
         TextList,
         "[]",
         "Prometheus paths that the web UI can request; defaults to the query endpoints.",
-    ),
+    )
+    .protective(),
     row(
         "ui_config.metrics_proxy.add_headers",
         Definitions(&HEADER),
         "[]",
         "Headers for requests to Prometheus, each with a `name` and a `value`.",
-    ),
+    )
+    .protective(),
     // Access control.
-    row("acl.enabled", Bool, "false", "Limit each request to what the policies of its token allow."),
-    row("acl.default_policy", Text, "\"allow\"", "Policy for requests that no rule matches: allow or deny.")
+    row("acl.enabled", Bool, "false", "Limit each request to what the policies of its token allow.").protective(),
+    row("acl.default_policy", Text, "\"allow\"", "Policy for requests that no rule matches: allow or deny.").protective()
         .alias("acl_default_policy"),
     row(
         "acl.down_policy",
@@ -360,15 +366,16 @@ pub(super) static SETTINGS: &[Setting] = &[
         "\"extend-cache\"",
         "Behavior when a token cannot be resolved because no server is reachable: allow, deny, extend-cache or async-cache.",
     )
+    .protective()
     .alias("acl_down_policy"),
-    row("acl.token_ttl", Duration, "\"30s\"", "Time for which client agents cache resolved tokens.").alias("acl_ttl"),
-    row("acl.policy_ttl", Duration, "\"30s\"", "Shortens acl.token_ttl if it is set, because they are cached together."),
-    row("acl.role_ttl", Duration, "\"30s\"", "Shortens acl.token_ttl if it is set, because they are cached together."),
-    row("acl.enable_token_replication", Bool, "false", "Replicate tokens from the primary datacenter.")
+    row("acl.token_ttl", Duration, "\"30s\"", "Time for which client agents cache resolved tokens.").protective().alias("acl_ttl"),
+    row("acl.policy_ttl", Duration, "\"30s\"", "Shortens acl.token_ttl if it is set, because they are cached together.").protective(),
+    row("acl.role_ttl", Duration, "\"30s\"", "Shortens acl.token_ttl if it is set, because they are cached together.").protective(),
+    row("acl.enable_token_replication", Bool, "false", "Replicate tokens from the primary datacenter.").protective()
         .alias("enable_acl_replication"),
-    row("acl.enable_key_list_policy", Bool, "false", "Require list permission on keys for recursive reads.")
+    row("acl.enable_key_list_policy", Bool, "false", "Require list permission on keys for recursive reads.").protective()
         .alias("acl_enable_key_list_policy"),
-    row("acl.enable_token_persistence", Bool, "false", "Store tokens that are set over HTTP in the data directory."),
+    row("acl.enable_token_persistence", Bool, "false", "Store tokens that are set over HTTP in the data directory.").protective(),
     row("acl.tokens.default", Text, "\"\"", "Token for requests without a token.").alias("acl_token").reloadable(),
     row("acl.tokens.agent", Text, "\"\"", "Token for the agent's own operations; defaults to acl.tokens.default.")
         .alias("acl_agent_token")
@@ -437,12 +444,13 @@ pub(super) static SETTINGS: &[Setting] = &[
     row("http_config.write_timeout", Duration, "\"0s\"", "Time until a response must begin, also for a blocking query; `0s` disables it."),
     row("http_config.use_cache", Bool, "true", "Answer requests with `?cached` from the agent's cache."),
     row("http_config.response_headers", TextMap, "{}", "Headers to add to all HTTP responses."),
-    row("http_config.block_endpoints", TextList, "[]", "Path prefixes of disabled endpoints."),
+    row("http_config.block_endpoints", TextList, "[]", "Path prefixes of disabled endpoints.").protective(),
     row(
         "http_config.allow_write_http_from",
         TextList,
         "[]",
         "Networks that can use endpoints that write, in CIDR notation.",
     )
+    .protective()
     .flag("allow-write-http-from"),
 ];

@@ -21,8 +21,9 @@ The agent reads configuration in this order:
 Later values replace earlier ones; lists are appended and maps are merged. `consul validate` checks files without starting an
 agent. All errors are reported at once, with file and line.
 
-`consul reload` or SIGHUP reads the configuration again. Changes to settings with *yes* in the column *reload* apply immediately; the
-agent logs the others, which need a restart.
+`consul reload` or SIGHUP reads the configuration again. Changes to settings with *yes* in the column *reload* apply immediately.
+The others need a restart, and `consul reload` and the agent's log name them. If one of them has *fails* in that column, it protects
+access, and `consul reload` exits with status 1 until you restart the agent or revert the change.
 
 Durations look like `300ms`, `10s` or `1h30m`. Addresses can be templates, for example `{{ GetPrivateIP }}`,
 `{{ GetInterfaceIP \"eth0\" }}` or a pipeline such as
@@ -277,7 +278,11 @@ fn write_settings(page: &mut String) {
                 } else {
                     format!("`-{}`", setting.flag)
                 },
-                if setting.reloadable { "yes" } else { "" },
+                match (setting.reloadable, setting.protects_access) {
+                    (true, _) => "yes",
+                    (false, true) => "fails",
+                    (false, false) => "",
+                },
                 cell(setting.doc),
             );
         }

@@ -1,5 +1,6 @@
 //! Changes of the configuration that need a restart.
 
+use config::schema::Support;
 use config::{Host, Inputs, Interface, MergedValues, load};
 
 fn server(settings: &str) -> MergedValues {
@@ -31,4 +32,16 @@ fn settings_that_form_or_recover_a_cluster_are_removed_without_a_restart() {
         assert_eq!(awaiting_restart(settings, ""), [""; 0]);
     }
     assert_eq!(awaiting_restart(r#"domain = "a", log_level = "debug""#, ""), ["domain"]);
+}
+
+/// A new setting of these kinds must either be reloadable, or make a reload fail.
+#[test]
+fn no_change_to_the_protection_of_an_agent_passes_as_applied() {
+    let kinds = ["acl", "addresses.", "allowed", "audit.", "authorization.", "encrypt_"];
+    let more = ["cluster_checks.", "script", "unix_sockets.", "verify_"];
+    for setting in config::schema::settings().filter(|it| it.support == Support::Works) {
+        let is_of_kind = kinds.iter().chain(&more).any(|it| setting.key.contains(it));
+        let is_covered = setting.reloadable || setting.protects_access;
+        assert!(is_covered || !is_of_kind, "{}", setting.key);
+    }
 }

@@ -162,7 +162,7 @@ fn pool_of<'a>(call: &'a Call<'_>) -> Option<&'a Pool> {
 }
 
 fn is_wan(call: &Call<'_>) -> bool {
-    !call.query.text("wan").is_empty()
+    call.query.has("wan")
 }
 
 /// `PUT /v1/agent/join/:address`
@@ -209,10 +209,11 @@ pub async fn force_leave(call: &Call<'_>) -> HttpResult {
     }
 }
 
-/// `PUT /v1/agent/reload`
+/// `PUT /v1/agent/reload`. As in Consul, the response has no body if all settings are in force.
 pub async fn reload(call: &Call<'_>) -> HttpResult {
     match call.state.agent.control.reload().await {
-        Ok(()) => done(),
+        Ok(reloaded) if reloaded.needs_restart.is_empty() => done(),
+        Ok(reloaded) => Reply::json_of(&reloaded),
         Err(reason) => Err(Failure::new(StatusCode::INTERNAL_SERVER_ERROR, reason.to_string())),
     }
 }

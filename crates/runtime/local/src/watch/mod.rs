@@ -6,11 +6,17 @@ pub mod handler;
 pub mod run;
 mod shape;
 
+use std::collections::VecDeque;
+
 use bytes::Bytes;
 use client::{Client, Error, QueryOptions};
 use serde_json::{Map, Value};
 
 pub use self::error::{HandlerError, InvalidWatch, PlanError};
+
+/// Number of delivered events that a watch remembers. It is well above the number that an agent
+/// keeps, so that an event is not forgotten while an agent can still list it.
+const DELIVERED_MAX: usize = 1024;
 
 /// Watched query.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -214,6 +220,8 @@ pub struct Follower {
     seen: Vec<u8>,
     /// `ContentHash` of a registration.
     hash: String,
+    /// IDs of the delivered events, oldest first.
+    delivered: VecDeque<String>,
 }
 
 /// Changed result of a query.
@@ -229,7 +237,20 @@ impl Follower {
     /// Creates a runner without a previous result.
     #[must_use]
     pub fn new(watch: Watch, client: Client) -> Self {
-        Self { watch, client, index: 0, seen: Vec::new(), hash: String::new() }
+        Self {
+            watch,
+            client,
+            index: 0,
+            seen: Vec::new(),
+            hash: String::new(),
+            delivered: VecDeque::new(),
+        }
+    }
+
+    /// Continues with another query or client. Results that were delivered are not repeated.
+    fn continue_with(&mut self, watch: Watch, client: Client) {
+        (self.watch, self.client, self.index) = (watch, client, 0);
+        self.hash.clear();
     }
 
     /// Waits for a result that differs from the last one. Returns the first result immediately.
@@ -249,7 +270,12 @@ impl Follower {
             // These results are small.
             let value = || serde_json::from_slice::<Value>(&body).unwrap_or_default();
             if is_event {
-                body = model::to_json(&new_events(value(), before)).unwrap_or_default();
+                let events = new_events(value(), &mut self.delivered);
+                // Only the first result can be empty. The list also changes when an agent restarts.
+                if events.is_empty() && !self.seen.is_empty() {
+                    continue;
+                }
+                body = model::to_json(&events).unwrap_or_default();
             } else if let WatchedQuery::AgentService(_) = self.watch.view {
                 value()["ContentHash"].as_str().unwrap_or_default().clone_into(&mut self.hash);
             }
@@ -262,16 +288,19 @@ impl Follower {
     }
 }
 
-/// Returns the events after the one with this index.
-fn new_events(rows: Value, index: u64) -> Value {
-    let Value::Array(events) = rows else { return rows };
-    let index_of = |event: &Value| {
-        let id = uuid::Uuid::parse_str(event["ID"].as_str()?).ok()?;
-        let (high, low) = id.as_u64_pair();
-        Some(high ^ low)
-    };
-    let known = events.iter().position(|event| index_of(event) == Some(index));
-    Value::Array(events.into_iter().skip(known.map_or(0, |at| at + 1)).collect())
+/// Returns the events that are not in `delivered`, and adds them to it.
+fn new_events(rows: Value, delivered: &mut VecDeque<String>) -> Vec<Value> {
+    let Value::Array(mut events) = rows else { return Vec::new() };
+    events.retain(|event| {
+        let id = event["ID"].as_str().unwrap_or_default();
+        let is_new = !delivered.iter().any(|known| known == id);
+        if is_new {
+            delivered.push_back(id.to_owned());
+        }
+        is_new
+    });
+    delivered.drain(..delivered.len().saturating_sub(DELIVERED_MAX));
+    events
 }
 
 #[cfg(test)]
@@ -312,10 +341,13 @@ mod tests {
     }
 
     #[test]
-    fn only_events_after_the_last_are_new() {
-        let id = "67f7241d-b746-0b6d-76c2-f788e0f7eb88";
-        let rows = json!([{"ID": "13f99f89-0655-1054-7182-a7eb373e1e6c"}, {"ID": id}, {"ID": "x"}]);
-        assert_eq!(new_events(rows.clone(), 1_240_129_910_785_302_757), json!([{"ID": "x"}]));
-        assert_eq!(new_events(rows.clone(), 5), rows);
+    fn each_event_is_new_once_in_whatever_order_an_agent_lists_it() {
+        let mut delivered = VecDeque::new();
+        let mut new = |ids: &str| {
+            let rows = ids.chars().map(|id| json!({"ID": id})).collect();
+            let events = new_events(rows, &mut delivered);
+            String::from_iter(events.iter().filter_map(|event| event["ID"].as_str()))
+        };
+        assert_eq!(["ab", "abc", "", "a", "dcbe"].map(&mut new), ["ab", "c", "", "", "de"]);
     }
 }

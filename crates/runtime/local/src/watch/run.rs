@@ -1,4 +1,7 @@
 //! Execution of watches: retries with backoff, and replacement of an agent's watches on reload.
+//!
+//! A reload repeats no result and loses no event: a watch that continues keeps its task, with the
+//! handler that is running and the results that it has delivered.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,10 +11,11 @@ use client::{AddressError, Client};
 use model::{Json, Token};
 use parking_lot::Mutex;
 use serde_json::Map;
-use tokio_util::task::AbortOnDropHandle;
+use tokio::sync::watch;
+use tokio::task::{AbortHandle, JoinSet};
 
 use super::handler::{self, Handler};
-use super::{Follower, InvalidWatch, PlanError, Watch, parse};
+use super::{Change, Follower, InvalidWatch, PlanError, Watch, WatchedQuery, parse};
 
 /// Delay after the first failure; it grows with the square of the number of failures.
 const BACKOFF_FIRST: Duration = Duration::from_secs(5);
@@ -27,17 +31,47 @@ pub fn backoff(failures: u32) -> Duration {
 }
 
 /// Running watches of an agent.
-#[derive(Default)]
 pub struct Watches {
-    running: Mutex<Vec<AbortOnDropHandle<()>>>,
+    tls: Arc<CheckTls>,
+    /// The watches, and their tasks. A task can outlive its watch until its handler has ended.
+    running: Mutex<(Vec<RunningWatch>, JoinSet<()>)>,
+}
+
+struct RunningWatch {
+    current: watch::Sender<ReadyWatch>,
+    task: AbortHandle,
 }
 
 /// Parsed watch from the configuration.
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct WatchPlan {
     watch: Watch,
     handler: Handler,
 }
+
+/// Watch with the client for its requests.
+#[derive(Clone, Debug)]
+pub struct ReadyWatch {
+    plan: WatchPlan,
+    client: Client,
+}
+
+impl WatchPlan {
+    fn is_for_events(&self) -> bool {
+        matches!(self.watch.view, WatchedQuery::Event(_))
+    }
+}
+
+/// Conditions under which a new watch continues an old one, the closest first. A changed watch of
+/// other data starts again, because its first result replaces all earlier ones.
+const SUCCESSIONS: [fn(&WatchPlan, &WatchPlan) -> bool; 4] = [
+    |old, new| old == new,
+    |old, new| {
+        old.is_for_events() && old.watch.view == new.watch.view && old.handler == new.handler
+    },
+    |old, new| old.is_for_events() && old.watch.view == new.watch.view,
+    |old, new| old.is_for_events() && new.is_for_events() && old.handler == new.handler,
+];
 
 /// Parses the watches of a configuration.
 ///
@@ -57,48 +91,93 @@ pub fn plan(definitions: &[Json]) -> Result<Vec<WatchPlan>, PlanError> {
     definitions.iter().enumerate().map(one).collect()
 }
 
+/// Gives each watch the client that `connect` returns, with the token of the watch.
+///
+/// # Errors
+/// If there is no client, or a token is invalid.
+pub fn connect<E: From<AddressError>>(
+    planned: Vec<WatchPlan>,
+    connect: impl FnOnce() -> Result<Client, E>,
+) -> Result<Vec<ReadyWatch>, E> {
+    if planned.is_empty() {
+        return Ok(Vec::new());
+    }
+    let client = connect()?.with_stall_timeout(RESPONSE_TIMEOUT);
+    let ready = |plan: WatchPlan| {
+        let client = client.clone().with_token(&Token::new(&plan.watch.token))?;
+        Ok(ReadyWatch { plan, client })
+    };
+    planned.into_iter().map(ready).collect()
+}
+
 impl Watches {
-    /// Stops the running watches and starts new ones, which use the client that `connect` returns.
-    /// Must be called within a Tokio runtime.
-    ///
-    /// # Errors
-    /// If there is no client, or a token is invalid.
-    pub fn replace<E: From<AddressError>>(
-        &self,
-        planned: Vec<WatchPlan>,
-        connect: impl FnOnce() -> Result<Client, E>,
-        tls: &Arc<CheckTls>,
-    ) -> Result<(), E> {
-        let mut running = self.running.lock();
-        running.clear();
-        if planned.is_empty() {
-            return Ok(());
+    /// Creates an empty set, whose HTTP handlers use these TLS settings.
+    #[must_use]
+    pub fn new(tls: Arc<CheckTls>) -> Self {
+        Self { tls, running: Mutex::default() }
+    }
+
+    /// Replaces the running watches. Must be called within a Tokio runtime.
+    pub fn replace(&self, mut added: Vec<ReadyWatch>) {
+        let (running, tasks) = &mut *self.running.lock();
+        let mut removed = std::mem::take(running);
+        for continues in SUCCESSIONS {
+            added.retain(|new| {
+                let is_predecessor =
+                    |old: &RunningWatch| continues(&old.current.borrow().plan, &new.plan);
+                let Some(at) = removed.iter().position(is_predecessor) else { return true };
+                let kept = removed.remove(at);
+                kept.current.send_replace(new.clone());
+                running.push(kept);
+                false
+            });
         }
-        let client = connect()?.with_stall_timeout(RESPONSE_TIMEOUT);
-        for WatchPlan { watch, handler } in planned {
-            let client = client.clone().with_token(&Token::new(&watch.token))?;
-            let task = tokio::spawn(follow(Follower::new(watch, client), handler, tls.clone()));
-            running.push(AbortOnDropHandle::new(task));
+        // Nothing would repeat the handler of an event, so it runs to its end.
+        for old in removed.iter().filter(|old| !old.current.borrow().plan.is_for_events()) {
+            old.task.abort();
         }
-        Ok(())
+        while tasks.try_join_next().is_some() {}
+        for new in added {
+            let (current, changes) = watch::channel(new);
+            let task = tasks.spawn(follow(changes, Arc::clone(&self.tls)));
+            running.push(RunningWatch { current, task });
+        }
     }
 }
 
-async fn follow(mut follower: Follower, handler: Handler, tls: Arc<CheckTls>) {
+/// Runs a watch until it is removed. Changes to it apply between two runs of its handler.
+async fn follow(mut current: watch::Receiver<ReadyWatch>, tls: Arc<CheckTls>) {
+    let ReadyWatch { plan, client } = current.borrow_and_update().clone();
+    let mut handler = plan.handler;
+    let mut follower = Follower::new(plan.watch, client);
+    loop {
+        tokio::select! {
+            biased;
+            changed = current.changed() => {
+                if changed.is_err() {
+                    return;
+                }
+                let ReadyWatch { plan, client } = current.borrow_and_update().clone();
+                handler = plan.handler;
+                follower.continue_with(plan.watch, client);
+            }
+            change = next_change(&mut follower) => match handler.invoke(&change, &tls).await {
+                Ok(output) => {
+                    tracing::debug!(target: "agent::watch", output, "watch handler output");
+                }
+                Err(error) => {
+                    tracing::error!(target: "agent::watch", %error, "Failed to run watch handler");
+                }
+            },
+        }
+    }
+}
+
+async fn next_change(follower: &mut Follower) -> Change {
     let mut failures = 0;
     loop {
         match follower.next().await {
-            Ok(change) => {
-                failures = 0;
-                match handler.invoke(&change, &tls).await {
-                    Ok(output) => {
-                        tracing::debug!(target: "agent::watch", output, "watch handler output");
-                    }
-                    Err(error) => {
-                        tracing::error!(target: "agent::watch", %error, "Failed to run watch handler");
-                    }
-                }
-            }
+            Ok(change) => return change,
             Err(error) => {
                 failures += 1;
                 let backoff = backoff(failures);
