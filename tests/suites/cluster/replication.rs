@@ -215,6 +215,43 @@ fn keys_are_replicated_in_one_direction_and_resumed() {
 }
 
 #[test]
+fn the_first_start_keeps_local_keys_until_they_are_safe_or_given_up() {
+    let source = Agent::server(&Program::ours(), &["-datacenter=dc1"]);
+    let copied =
+        r#"-hcl=kv_replication { source_datacenter = "dc1" prefixes = ["a/", "b/", "c/"] }"#;
+    let copy = Agent::server(&Program::ours(), &["-datacenter=dc2", copied]);
+    for key in ["a/own", "b/both", "c/same"] {
+        copy.put_with_retry(&format!("/v1/kv/{key}"), "local");
+    }
+    for key in ["a/new", "b/both", "c/new"] {
+        source.put_with_retry(&format!("/v1/kv/{key}"), "source");
+    }
+    source.put("/v1/kv/c/same", "local");
+    copy.put(&format!("/v1/agent/join/{}?wan=1", source.address()), "");
+    let until_value =
+        |key, value| until(&copy, "", ("GET", &format!("/v1/kv/{key}?raw")), 200, value);
+    until_value("c/new", "source");
+    eventually("two paused prefixes", TIMEOUT, || {
+        let rendered = copy.output_of(&["operator", "replication"]);
+        if rendered.matches("has not started").count() == 2 { Ok(()) } else { Err(rendered) }
+    });
+    until_value("a/own", "local");
+    until_value("b/both", "local");
+
+    source.put("/v1/kv/a/own", "local");
+    until_value("a/new", "source");
+    until_value("b/both", "local");
+    let _ = copy.output_of(&["operator", "replication", "-accept-source=dc1"]);
+    until_value("b/both", "source");
+
+    // The deletion of the progress is a request for a full synchronization.
+    copy.put("/v1/kv/c/same", "changed");
+    copy.request_with_retry("DELETE", "/v1/kv/_replication/dc1/c/", b"");
+    source.put("/v1/kv/c/later", "source");
+    until_value("c/same", "local");
+}
+
+#[test]
 fn a_rebuilt_source_deletes_nothing_until_it_is_accepted() {
     let primary = r#"-hcl=primary_datacenter = "dc1""#;
     let mut source = Agent::server(&Program::ours(), &["-datacenter=dc1", primary]);

@@ -5,11 +5,12 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use backend::tokens::now;
-use model::{ANONYMOUS_SECRET, DataId, Replication, ReplicationProgress, Token};
+use model::{ANONYMOUS_SECRET, DataId, Key, Replication, ReplicationProgress, Token};
 use raft::node::ProposeError;
 use rpc::limits;
 use rpc::message::Method;
 use server::operation;
+use server::replication::ReplicatedKind;
 use server::request::{ErrorKind, ReadOptions, Request, RequestError, Response};
 use server::{blocking, replication};
 use state::{Command, PutDataId};
@@ -154,17 +155,39 @@ impl Server {
         Err(ProposeError::Failed(RequestError::failed(text)))
     }
 
-    /// Accepts the identity that [`Server::check_source`] has last refused.
+    /// Accepts the identity that [`Server::check_source`] has last refused, and starts the paused
+    /// replication of keys from that source.
     pub(super) async fn accept_source(&self, source: &str) -> Result<(), ProposeError> {
-        let seen = self.replicator().seen_ids.lock().get(source).copied();
+        let replicator = self.replicator();
+        let seen = replicator.seen_ids.lock().get(source).copied();
         let known = self.raft.reader().load().data_id(source);
-        let Some(id) = seen.filter(|id| *id != known) else {
+        let rebuilt = seen.filter(|id| *id != known);
+        let prefixes = replicator.all.iter().filter_map(|(of, from)| match of {
+            ReplicatedKind::Keys(prefix) if from == source => Some(prefix),
+            _ => None,
+        });
+        let paused = Vec::from_iter(prefixes.filter(|it| replicator.paused.lock().contains(*it)));
+        if rebuilt.is_none() && paused.is_empty() {
             let text = format!(
                 "no replication from {source:?} is paused: see `consul operator replication`"
             );
             return Err(ProposeError::Failed(RequestError::failed(text)));
-        };
-        self.replace_id(source, known, id).await
+        }
+        for prefix in paused {
+            self.start_keys(source, prefix).await?;
+        }
+        match rebuilt {
+            Some(id) => self.replace_id(source, known, id).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Records that the keys with a prefix are copies from now on.
+    pub(crate) async fn start_keys(&self, source: &str, prefix: &Key) -> Result<(), ProposeError> {
+        let time = backend::tokens::now().whole_milliseconds();
+        self.raft.propose(server::replication::start(source, prefix, time).encode().into()).await?;
+        self.replicator().paused.lock().remove(prefix);
+        Ok(())
     }
 
     /// Returns the replication status of this datacenter.

@@ -1,6 +1,6 @@
 //! Settings and status of the replication from other datacenters.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -25,6 +25,8 @@ pub struct Replicator {
     states: Mutex<BTreeMap<String, ReplicationProgress>>,
     /// Last seen identity of the data of each source.
     pub(super) seen_ids: Mutex<BTreeMap<String, DataId>>,
+    /// Key prefixes whose replication has not started because it would destroy local values.
+    pub(super) paused: Mutex<BTreeSet<Key>>,
     /// Start of the leadership, in nanoseconds since the Unix epoch.
     started: AtomicU64,
 }
@@ -35,6 +37,7 @@ pub struct ReplicationGuard<'a>(&'a Replicator);
 impl Drop for ReplicationGuard<'_> {
     fn drop(&mut self) {
         self.0.states.lock().clear();
+        self.0.paused.lock().clear();
     }
 }
 
@@ -66,6 +69,7 @@ impl Replicator {
             denies_when_down: config.acl.down_policy == DownPolicy::Deny,
             states: Mutex::default(),
             seen_ids: Mutex::default(),
+            paused: Mutex::default(),
             started: AtomicU64::default(),
         }
     }

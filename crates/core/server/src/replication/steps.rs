@@ -28,6 +28,44 @@ pub fn progress_of(view: &View, source: &str, prefix: &Key) -> Progress {
     mark.and_then(|mark| serde_json::from_slice(&mark.value.0).ok()).unwrap_or_default()
 }
 
+/// Returns whether the replication of a key prefix has started. Until then, the keys under it are
+/// not copies.
+#[must_use]
+pub fn has_started(view: &View, source: &str, prefix: &Key) -> bool {
+    view.kv(&mark_of(source, prefix)).is_some()
+}
+
+/// Returns the command that starts the replication of a key prefix, unless it has started.
+#[must_use]
+pub fn start(source: &str, prefix: &Key, time: Timestamp) -> Command {
+    let mark = marked(&mark_of(source, prefix), Progress::default(), time);
+    Command::KvChange(KvChange { verb: KvVerb::Cas, index: 0, ..mark })
+}
+
+fn marked(mark: &Key, progress: Progress, time: Timestamp) -> KvChange {
+    let value = Blob::new(serde_json::to_vec(&progress).expect("numbers are JSON"));
+    KvChange { key: mark.clone(), value, time, ..KvChange::default() }
+}
+
+/// Returns the names of the local objects that the changes would delete or replace.
+#[must_use]
+pub fn replaced(view: &View, of: &ReplicatedKind, source_changes: &SourceChanges) -> Vec<Key> {
+    let differs = |row: &&ReplicatedObject| {
+        row.counterpart(view).is_some_and(|own| !own.has_same_content(row))
+    };
+    let gone = gone(view, of, source_changes);
+    source_changes.written.iter().filter(differs).chain(&gone).map(ReplicatedObject::key).collect()
+}
+
+/// Returns the local objects that the source no longer has.
+fn gone(view: &View, of: &ReplicatedKind, source_changes: &SourceChanges) -> Vec<ReplicatedObject> {
+    let own = source_changes.gone.iter().flat_map(|gone| {
+        let rows = original::under(view, of, &gone.under).into_iter();
+        rows.filter(|row| gone.includes(&row.key()))
+    });
+    own.collect()
+}
+
 /// Returns the next steps of the replication. Commands of a step can be proposed together, but the
 /// steps must run in order.
 #[must_use]
@@ -38,11 +76,7 @@ pub fn steps(
     source_changes: &SourceChanges,
     time: Timestamp,
 ) -> Vec<Vec<Command>> {
-    let own = source_changes.gone.iter().flat_map(|gone| {
-        let rows = original::under(view, of, &gone.under).into_iter();
-        rows.filter(|row| gone.includes(&row.key()))
-    });
-    let gone: Vec<ReplicatedObject> = own.collect();
+    let gone = gone(view, of, source_changes);
     let differs = |row: &&ReplicatedObject| {
         row.counterpart(view).is_none_or(|own| !own.has_same_content(row))
     };
@@ -85,12 +119,10 @@ fn key_steps(
         }
         _ => None,
     });
-    let value = Blob::new(serde_json::to_vec(&progress).expect("numbers are JSON"));
-    let marked = KvChange { key: mark.clone(), value, time, ..KvChange::default() };
     let mut steps = Vec::new();
     let mut step = Vec::new();
     let mut bytes = 0;
-    for change in deleted.chain(set).chain([marked]) {
+    for change in deleted.chain(set).chain([marked(mark, progress, time)]) {
         bytes += OPERATION_BYTES + change.key.len() + change.value.0.len();
         step.push(TxnOp::Kv(change));
         if bytes >= TXN_BYTES {

@@ -4,17 +4,24 @@
 //! Each kind of data has its own task, which waits for changes at the source, writes them, and
 //! repeats. The server crate decides what to request and write.
 
+use std::collections::BTreeSet;
+use std::time::Duration;
+
 use backend::tokens::now;
 use futures::StreamExt as _;
 use model::Key;
 use rpc::limits;
 use server::operation;
 use server::replication::{self, Changes, DeletionCursor, Progress, ReplicatedKind, SourceChanges};
-use server::request::{Consistency, ReadOptions, RequestError};
+use server::request::{Consistency, ErrorKind, ReadOptions, RequestError};
 use state::{Command, Outcome};
 use tokio::time::{Instant, sleep};
 
 use super::context::LeaderContext;
+
+/// Ratio of the pause after a refused first start to the duration of its comparison, which reads
+/// all keys of the source.
+const COMPARISON_PAUSE: u32 = 10;
 
 /// State of a replication task.
 struct ReplicationState {
@@ -81,11 +88,20 @@ pub(super) async fn copy_all(context: &LeaderContext) {
 async fn run_replication(context: &LeaderContext, copy: &(ReplicatedKind, String)) {
     let mut state = ReplicationState::new(context, copy);
     let mut logged = None;
+    let mut started_after = None;
     loop {
+        let began = Instant::now();
+        let started = Box::pin(start_keys(context, copy, &mut started_after)).await;
+        let pause =
+            if started.is_ok() { Duration::ZERO } else { began.elapsed() * COMPARISON_PAUSE };
         if state.is_over(context, copy) {
             state = ReplicationState::new(context, copy);
         }
-        match advance(context, copy, &mut state).await {
+        let advanced = match started {
+            Ok(()) => advance(context, copy, &mut state).await,
+            Err(error) => Err(error),
+        };
+        match advanced {
             Ok(()) => logged = None,
             Err(error) => {
                 context.local.replicator().failed(copy, &error.message);
@@ -101,9 +117,66 @@ async fn run_replication(context: &LeaderContext, copy: &(ReplicatedKind, String
                 // The source may have a lower index when it returns, so the next request must not
                 // wait for changes.
                 state.seen = 0;
-                sleep(limits::COPY_RETRY).await;
+                sleep(pause.clamp(limits::COPY_RETRY, limits::COPY_WAIT * 6)).await;
             }
         }
+    }
+}
+
+/// Starts the replication of a key prefix, unless that would destroy the only copy of a value.
+///
+/// `started_after` is the index of the last restore at which it was known to have started. If its
+/// progress key is gone since then, somebody has deleted it to request a full synchronization.
+async fn start_keys(
+    context: &LeaderContext,
+    copy: &(ReplicatedKind, String),
+    started_after: &mut Option<u64>,
+) -> Result<(), RequestError> {
+    let (ReplicatedKind::Keys(prefix), source) = copy else { return Ok(()) };
+    let (restored, has_started) = {
+        let view = context.raft.reader().load();
+        (view.restore_index(), replication::has_started(&view, source, prefix))
+    };
+    if has_started {
+        context.local.replicator().paused.lock().remove(prefix);
+    } else {
+        let count = if *started_after == Some(restored) {
+            0
+        } else {
+            count_own_keys(context, copy, prefix).await?
+        };
+        if count > 0 {
+            context.local.replicator().paused.lock().insert(prefix.clone());
+            let text = format!(
+                "replication has not started, because {count} local keys under \"{prefix}\" are \
+                 missing or different in {source}: move them, write them to {source}, or discard \
+                 them with `consul operator replication -accept-source={source}`"
+            );
+            return Err(RequestError::new(ErrorKind::BadRequest, text));
+        }
+        context.local.start_keys(source, prefix).await.map_err(crate::proposal_error)?;
+    }
+    *started_after = Some(restored);
+    Ok(())
+}
+
+/// Returns the number of local keys that a full synchronization would delete or replace.
+async fn count_own_keys(
+    context: &LeaderContext,
+    copy: &(ReplicatedKind, String),
+    prefix: &Key,
+) -> Result<usize, RequestError> {
+    let mut own = BTreeSet::new();
+    let mut position = Default::default();
+    loop {
+        // Also without local keys, it asks once: they can appear while the source is unreachable.
+        let (_, changes) = fetch(context, copy, position, 0).await?;
+        let view = context.raft.reader().load();
+        own.extend(replication::replaced(&view, &copy.0, &changes));
+        if changes.is_all || view.kv_under(prefix).next().is_none() {
+            return Ok(own.len());
+        }
+        position = (changes.progress, changes.next, changes.deletions);
     }
 }
 
