@@ -1,13 +1,14 @@
 //! Framework of all commands: command table, lookup, help, output and exit codes.
 
-use std::io::Write as _;
 use std::process::ExitCode;
 
 use anyhow::Result;
 use model::printable;
 
-use super::flags::{Flag, Parsed, ValueKind, parse};
+pub(super) use super::flags::is_help;
+use super::flags::{Flag, HelpRequested, Parsed, ValueKind};
 use super::suggest::hint;
+use super::{arguments, combinations, output};
 
 /// Word that asks for help in the place of a command or subcommand.
 pub(crate) const HELP: &str = "help";
@@ -72,7 +73,8 @@ pub type Outcome = Result<Report>;
 pub struct Report {
     /// For the standard output; bytes, because values of keys are.
     pub out: Vec<u8>,
-    /// True if `out` contains stored values, which must stay exact. Other output is escaped.
+    /// True if `out` contains stored values, which stay exact unless stdout is a terminal.
+    /// Other output is always escaped.
     pub is_raw: bool,
     /// For the standard error.
     pub err: String,
@@ -252,23 +254,29 @@ pub fn run(all: &[Command], words: &[String], start: StartAgent) -> ExitCode {
             unknown(all, None, rest)
         });
     };
-    if wants_help {
-        return finish(&Report::line(command.help(all)));
-    }
     let run = match command.run {
+        Run::Once(run) => run,
+        _ if wants_help => return finish(&Report::line(command.help(all))),
         Run::Group => return finish(&unknown(all, Some(command), rest)),
         Run::Agent => return start(rest, None),
-        Run::Once(run) => run,
     };
-    let parsed = match parse(&command.all_flags(), rest) {
+    let refuse = |message: &str| {
+        finish(&Report { code: arguments::refusal_code(command), ..failed(message) })
+    };
+    let parsed = match arguments::parse(command, rest) {
         Ok(parsed) => parsed,
-        Err(message) => {
-            return finish(&failed(&format!(
-                "{message}\nUsage:\n{}",
-                flag_list(&command.all_flags())
-            )));
+        Err(error) if error.is::<HelpRequested>() => {
+            return finish(&Report::line(command.help(all)));
+        }
+        Err(error) => {
+            return refuse(&format!("{error}\nUsage:\n{}", flag_list(&command.all_flags())));
         }
     };
+    if let Err(error) =
+        arguments::check(command, &parsed).and_then(|()| combinations::check(command, &parsed))
+    {
+        return refuse(&error_text(&error));
+    }
     match run(&parsed) {
         Err(error) if error.is::<UsageError>() => {
             finish(&failed(&format!("{error}\n\n{}", command.help(all))))
@@ -306,10 +314,6 @@ fn unknown(all: &[Command], group: Option<&Command>, words: &[String]) -> Report
 
 fn failed(message: &str) -> Report {
     Report { err: format!("{message}\n"), code: 1, ..Report::default() }
-}
-
-pub(super) fn is_help(word: &str) -> bool {
-    matches!(word, "-h" | "-help" | "--help")
 }
 
 /// Returns the longest matching command and the remaining arguments.
@@ -394,20 +398,13 @@ fn wrapped(text: &str, indent: &str) -> String {
     lines.join("\n")
 }
 
-/// Writes the output. A closed pipe (`consul kv get -keys | head`) is not an error.
+/// Writes the output, and returns the exit code. A command whose output was lost has failed.
 pub fn finish(report: &Report) -> ExitCode {
-    let mut out = std::io::stdout();
-    let written = if report.is_raw {
-        out.write_all(&report.out)
-    } else {
-        out.write_all(printable::lines(&String::from_utf8_lossy(&report.out)).as_bytes())
-    };
-    let written = written.and_then(|()| out.flush());
-    let _unreported = std::io::stderr().write_all(printable::lines(&report.err).as_bytes());
-    match written {
-        Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => ExitCode::FAILURE,
-        _ => ExitCode::from(report.code),
-    }
+    output::write_out(&report.out, report.is_raw);
+    output::write_error(&report.err);
+    let Some(error) = output::write_failure() else { return ExitCode::from(report.code) };
+    eprintln!("Error writing to stdout: {}", client::os_error_text(error));
+    ExitCode::FAILURE
 }
 
 #[cfg(test)]

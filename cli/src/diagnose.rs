@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 
 use crate::command::{Command, DATACENTER, Outcome, Report, Run, STALE, SharedFlags, usage_error};
 use crate::connect::with_agent;
-use crate::flags::{Flag, Parsed, ValueKind, with_trailing_flags};
+use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::too_many;
 use crate::output::{FORMAT, format};
 
@@ -134,7 +134,6 @@ pub const TOP: Command = Command {
 };
 
 fn call(parsed: &Parsed) -> Outcome {
-    let parsed = &with_trailing_flags(&CALL.all_flags(), parsed)?;
     let [source, destination, ..] = parsed.args.as_slice() else {
         return Err(usage_error("Missing SOURCE or DESTINATION argument"));
     };
@@ -155,7 +154,6 @@ fn cluster(parsed: &Parsed) -> Outcome {
 }
 
 fn dns(parsed: &Parsed) -> Outcome {
-    let parsed = &with_trailing_flags(&DNS.all_flags(), parsed)?;
     let name = parsed.args.first().ok_or_else(|| usage_error("Missing NAME argument"))?;
     let record_type = parsed.text(TYPE).unwrap_or_default();
     run(parsed, 1, Diagnostic::Dns { name, record_type, now: now()? })
@@ -166,7 +164,6 @@ fn now() -> Result<Timestamp> {
 }
 
 fn health(parsed: &Parsed) -> Outcome {
-    let parsed = &with_trailing_flags(&HEALTH.all_flags(), parsed)?;
     let command = Diagnostic::Health {
         service: parsed.args.first().map_or("", String::as_str),
         datacenter: parsed.text(DATACENTER).unwrap_or_default(),

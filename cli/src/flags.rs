@@ -1,5 +1,4 @@
-//! Flags in the style of Go: `-name value`, `-name=value`, one dash or two, all before the first
-//! argument.
+//! Flags in the style of Go: `-name value`, `-name=value`, one dash or two.
 //!
 //! The parser is pure: it takes a table of flags and the arguments, and returns the values or an
 //! error message.
@@ -95,19 +94,40 @@ impl Parsed {
     }
 }
 
-/// Reads the words after the command.
+/// `-h` or `-help` in the place of a flag.
+#[derive(Debug, thiserror::Error)]
+#[error("flag: help requested")]
+pub(crate) struct HelpRequested;
+
+pub(crate) fn is_help(word: &str) -> bool {
+    matches!(word, "-h" | "-help" | "--help")
+}
+
+/// Reads the flags before the first argument. All other words are arguments.
 pub fn parse(table: &[Flag], words: &[String]) -> Result<Parsed> {
     let mut parsed = Parsed::default();
+    let rest = take_flags(table, words, &mut parsed)?;
+    parsed.args.extend_from_slice(&rest[usize::from(ends_flags(rest))..]);
+    Ok(parsed)
+}
+
+/// Returns whether the words begin with `--`, after which all are arguments.
+pub(crate) fn ends_flags(words: &[String]) -> bool {
+    words.first().is_some_and(|word| word == "--")
+}
+
+/// Adds the flags at the start of `words` to `parsed`, and returns the remaining words.
+pub(crate) fn take_flags<'w>(
+    table: &[Flag],
+    words: &'w [String],
+    parsed: &mut Parsed,
+) -> Result<&'w [String]> {
+    let is_flag = |word: &&String| word.starts_with('-') && !matches!(word.as_str(), "-" | "--");
     let mut rest = words.iter();
-    while let Some(word) = rest.next() {
-        if word == "--" {
-            parsed.args.extend(rest.cloned());
-            break;
-        }
-        if word == "-" || !word.starts_with('-') {
-            parsed.args.push(word.clone());
-            parsed.args.extend(rest.cloned());
-            break;
+    while let Some(word) = rest.as_slice().first().filter(is_flag) {
+        rest.next();
+        if is_help(word) {
+            return Err(HelpRequested.into());
         }
         let bare = word.strip_prefix("--").or_else(|| word.strip_prefix('-')).unwrap_or(word);
         if bare.is_empty() || bare.starts_with(['-', '=']) {
@@ -136,7 +156,7 @@ pub fn parse(table: &[Flag], words: &[String]) -> Result<Parsed> {
         check(flag, &value)?;
         parsed.flags.push((flag.name, value));
     }
-    Ok(parsed)
+    Ok(rest.as_slice())
 }
 
 fn suggestion(table: &[Flag], name: &str) -> String {
@@ -178,19 +198,6 @@ fn parse_uint(text: &str) -> Option<u64> {
         Some(digits) => u64::from_str_radix(digits, 16).ok(),
         None => text.parse().ok(),
     }
-}
-
-/// Also reads the flags between and after the arguments.
-pub(crate) fn with_trailing_flags(table: &[Flag], parsed: &Parsed) -> Result<Parsed> {
-    let mut all = Parsed { flags: parsed.flags.clone(), args: Vec::new() };
-    let mut rest = parsed.args.clone();
-    while let Some((argument, words)) = rest.split_first() {
-        all.args.push(argument.clone());
-        let more = parse(table, words)?;
-        all.flags.extend(more.flags);
-        rest = more.args;
-    }
-    Ok(all)
 }
 
 #[cfg(test)]

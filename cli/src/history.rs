@@ -1,6 +1,5 @@
 //! `consul history`.
 
-use std::io::Write as _;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, bail};
@@ -8,11 +7,10 @@ use client::{Client, QueryOptions};
 use diagnostics::history::{Arguments, Layout, lines, new_gaps, notes, with_older_pages};
 use model::Timestamp;
 use model::history::{HistoryPage, HistoryQuery};
-use model::printable;
 
 use crate::command::{Command, Outcome, Report, Run, SharedFlags, usage_error};
 use crate::connect::{query_options, with_agent};
-use crate::flags::{Flag, Parsed, ValueKind, with_trailing_flags};
+use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::too_many;
 use crate::output;
 
@@ -84,7 +82,6 @@ pub const COMMAND: Command = Command {
 };
 
 fn run(parsed: &Parsed) -> Outcome {
-    let parsed = &with_trailing_flags(&COMMAND.all_flags(), parsed)?;
     let layout = Layout::new(output::format(parsed)?, parsed.is_set(WIDE));
     let query = query_of(parsed, layout)?;
     let options = query_options(parsed);
@@ -154,8 +151,7 @@ async fn follow(
         if layout == Layout::Json && !text.is_empty() {
             text = vec![serde_json::to_string(&page)?];
         }
-        if text.iter().any(|line| writeln!(std::io::stdout(), "{}", printable::line(line)).is_err())
-        {
+        if !output::write_out(&Report::lines(text).out, false) {
             return Ok(Report::silent());
         }
         options.index = if page.next.is_some() { 0 } else { page.end.index.max(1) };

@@ -9,19 +9,21 @@ use std::process::ExitCode;
 /// Replaces the macro of the standard library, which panics if the reader has gone, as in
 /// `consul lock -verbose | head`.
 macro_rules! println {
-    ($($text:tt)*) => { $crate::output::write_line(std::io::stdout(), format_args!($($text)*)) };
+    ($($text:tt)*) => { { $crate::output::write_out((format!($($text)*) + "\n").as_bytes(), false); } };
 }
 
 /// The same for stderr.
 macro_rules! eprintln {
-    ($($text:tt)*) => { $crate::output::write_line(std::io::stderr(), format_args!($($text)*)) };
+    ($($text:tt)*) => { $crate::output::write_error(&(format!($($text)*) + "\n")) };
 }
 
 mod acl;
 mod advice;
 pub mod agent;
+mod arguments;
 mod audit;
 mod catalog;
+mod combinations;
 pub mod command;
 pub mod complete;
 mod connect;
@@ -270,7 +272,7 @@ pub fn run(words: &[String], start: StartAgent) -> ExitCode {
     }
     match words.first().map(String::as_str) {
         Some("-v" | "-version" | "--version") => {
-            command::run(COMMANDS, &["version".to_owned()], start)
+            command::run(COMMANDS, &[&["version".to_owned()], &words[1..]].concat(), start)
         }
         Some(entrypoint::NAME) => entrypoint::run(&words[1..], start),
         Some("-autocomplete-install" | "--autocomplete-install") => set_up_completion(true),

@@ -72,7 +72,8 @@ pub const COMMAND: Command = Command {
     about: "Acquires the lock PREFIX/.lock, runs CHILD, and releases the lock when CHILD exits. \
             With -n, the lock acts as a semaphore that allows up to that many holders at a time. \
             If the lock is lost or this command is interrupted, CHILD receives SIGTERM and has \
-            five seconds to exit. CHILD runs with CONSUL_LOCK_HELD=true in its environment.\n\n\
+            five seconds to exit. CHILD runs with CONSUL_LOCK_HELD=true in its environment. The \
+            exit status is 1 if the lock is lost or CHILD cannot be started.\n\n\
             `consul session list` shows who holds a lock, and `consul session destroy` frees it.",
     flags: &[
         CHILD_EXIT_CODE,
@@ -216,7 +217,7 @@ impl Job {
             Err(error) => {
                 let name = if self.is_shell { shell() } else { self.child[0].clone() };
                 let text = format!("Error starting handler: {name}: {}\n", os_error_text(&error));
-                return Ok(self.child_failed(text));
+                return Ok(self.not_run(text));
             }
         };
         let pid = pid_of(&child);
@@ -225,6 +226,7 @@ impl Job {
             () = contender.lost() => WaitOutcome::Lost,
             () = signals.forward_until_stop(pid) => WaitOutcome::Stop,
         };
+        let is_lost = matches!(ended, WaitOutcome::Lost);
         let status = match ended {
             WaitOutcome::Child(Ok(status)) if status.code().is_some() => Ok(status),
             // A shell that a signal has killed leaves its command running.
@@ -240,12 +242,21 @@ impl Job {
         };
         self.print_verbose("Child terminated, releasing lock");
         match status {
+            Ok(_) if is_lost => {
+                Ok(self.not_run("The lock was lost, so the child was stopped\n".to_owned()))
+            }
             Ok(status) if status.success() => Ok(Report::silent()),
             Ok(status) => {
                 Ok(self.child_failed(format!("Error running handler: {}\n", describe(status))))
             }
-            Err(error) => Ok(self.child_failed(format!("Error running handler: {error}\n"))),
+            Err(error) => Ok(self.not_run(format!("Error running handler: {error}\n"))),
         }
+    }
+
+    /// Reports that the child has not run to its end under the lock, which is always a failure.
+    fn not_run(&self, err: String) -> Report {
+        let report = self.child_failed(err);
+        Report { code: report.code.max(1), ..report }
     }
 
     fn child_failed(&self, err: String) -> Report {

@@ -45,6 +45,10 @@ fn run(parsed: &Parsed) -> Outcome {
     let disable = parsed.is_set(DISABLE);
     let reason = parsed.value(REASON).unwrap_or_default();
     let service = parsed.text(SERVICE);
+    // An unset variable in a script must not select the whole node.
+    if parsed.value(SERVICE) == Some("") {
+        bail!("-service is empty; give it an ID, or leave it out for the whole node");
+    }
     if enable && disable {
         bail!("Only one of -enable or -disable may be provided");
     }

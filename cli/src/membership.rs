@@ -58,10 +58,6 @@ fn join(parsed: &Parsed) -> Outcome {
     if parsed.args.is_empty() {
         return Err(usage_error("At least one address to join must be specified."));
     }
-    // A late flag would count as an address, and the error would print it, even with a token.
-    if parsed.args.iter().any(|word| word.starts_with('-')) {
-        return Err(usage_error("Flags must stand before the addresses."));
-    }
     with_agent(parsed, async |client| {
         let mut joined = 0;
         let mut err = String::new();
@@ -84,12 +80,6 @@ fn join(parsed: &Parsed) -> Outcome {
 }
 
 fn leave(parsed: &Parsed) -> Outcome {
-    if !parsed.args.is_empty() {
-        return Err(usage_error(format!(
-            "Error found unexpected args: [{}]",
-            super::input::surplus(&parsed.args)
-        )));
-    }
     with_agent(parsed, async |client| {
         let left = client.leave().await;
         left.map(|()| Report::line("Graceful leave complete")).context("Error leaving")

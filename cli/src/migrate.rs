@@ -185,12 +185,7 @@ async fn send(client: &Client, action: MigrationAction<'_>) -> Result<MigrationS
     })
 }
 
-fn without_arguments(parsed: &Parsed) -> Result<()> {
-    parsed.args.first().map_or(Ok(()), |it| Err(usage_error(format!("unexpected argument {it:?}"))))
-}
-
 fn status(parsed: &Parsed) -> Outcome {
-    without_arguments(parsed)?;
     with_agent(parsed, async |client| {
         let status = send(&client, MigrationAction::Status).await?;
         describe(&status).or_json(parsed, &status)
@@ -198,7 +193,6 @@ fn status(parsed: &Parsed) -> Outcome {
 }
 
 fn follow(parsed: &Parsed) -> Outcome {
-    without_arguments(parsed)?;
     with_agent(parsed, async |client| {
         let mut printed = String::new();
         loop {
@@ -224,14 +218,12 @@ fn follow(parsed: &Parsed) -> Outcome {
 }
 
 fn switch(parsed: &Parsed) -> Outcome {
-    without_arguments(parsed)?;
     let max_pause = parsed.text(MAX_PAUSE).unwrap_or_default();
     let action = MigrationAction::Switch { is_partial: parsed.is_set(PARTIAL), max_pause };
     with_agent(parsed, async |client| Ok(describe(&send(&client, action).await?)))
 }
 
 fn abort(parsed: &Parsed) -> Outcome {
-    without_arguments(parsed)?;
     with_agent(parsed, async |client| Ok(describe(&send(&client, MigrationAction::Abort).await?)))
 }
 

@@ -1,7 +1,5 @@
 //! `consul monitor`.
 
-use std::io::Write as _;
-
 use anyhow::Context as _;
 use client::SaveError;
 use tokio::signal::unix::{SignalKind, signal};
@@ -9,7 +7,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::command::{Command, Outcome, Report, Run, SharedFlags};
 use super::connect::with_agent;
 use super::flags::{Flag, Parsed, ValueKind};
-use super::output::{FORMAT, is_json};
+use super::output::{FORMAT, is_json, write_out};
 
 const LOG_JSON: Flag =
     Flag::new("log-json", ValueKind::Bool, "Print each line of the log as JSON.");
@@ -44,15 +42,24 @@ fn run(parsed: &Parsed) -> Outcome {
         let failed = "Error starting monitor";
         let mut interrupted = signal(SignalKind::interrupt()).context(failed)?;
         let mut terminated = signal(SignalKind::terminate()).context(failed)?;
-        let mut out = std::io::stdout();
+        let mut pending = Vec::new();
         let followed = client.monitor(level, as_json || parsed.is_set(LOG_JSON), move |bytes| {
-            out.write_all(bytes)?;
-            out.flush()
+            // A chunk can end within a character, so only whole lines are written.
+            let end = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+            let (lines, rest) = bytes.split_at(end);
+            if !lines.is_empty() {
+                pending.extend_from_slice(lines);
+                if !write_out(&std::mem::take(&mut pending), true) {
+                    return Err(std::io::ErrorKind::BrokenPipe.into());
+                }
+            }
+            pending.extend_from_slice(rest);
+            Ok(())
         });
         tokio::select! {
             ended = followed => match ended {
                 Ok(()) => Ok(remote_end),
-                // The pipe was closed, for example by `head`.
+                // Stdout takes no more. The output layer knows whether that is a failure.
                 Err(SaveError::Local(_)) => Ok(Report::silent()),
                 Err(SaveError::Agent(client::Error::Broken { .. })) => Ok(remote_end),
                 Err(SaveError::Agent(error)) => Err(error).context(failed),

@@ -1,4 +1,8 @@
-//! Shapes of output that several commands share: tables, fields and indented JSON.
+//! Output of all commands: the writes to stdout and stderr, and the shapes that several commands
+//! share, such as tables, fields and indented JSON.
+
+use std::io::{self, IsTerminal as _, Write as _};
+use std::sync::OnceLock;
 
 use anyhow::Result;
 use diagnostics::command::Format;
@@ -47,10 +51,38 @@ pub(crate) fn fields(rows: &[(&str, String)]) -> Vec<String> {
     rows().map(|(name, value)| format!("{:width$}  {value}", format!("{name}:"))).collect()
 }
 
-/// Writes a line of progress. A failure is ignored, so that a command can still release what it
-/// holds.
-pub(crate) fn write_line(mut to: impl std::io::Write, text: std::fmt::Arguments<'_>) {
-    let _ = writeln!(to, "{}", printable::lines(&text.to_string()));
+/// First error of a write to stdout, except for a closed pipe.
+static WRITE_FAILURE: OnceLock<io::Error> = OnceLock::new();
+
+/// Writes to stdout, and returns false if that fails. The command can go on and release what it
+/// holds; [`write_failure`] decides its exit code.
+///
+/// Control characters are escaped. With `is_raw`, that only applies to a terminal, so that a pipe or
+/// a file gets the exact bytes.
+pub(crate) fn write_out(bytes: &[u8], is_raw: bool) -> bool {
+    let mut out = io::stdout().lock();
+    let written = if is_raw && !out.is_terminal() {
+        out.write_all(bytes)
+    } else {
+        out.write_all(printable::lines(&String::from_utf8_lossy(bytes)).as_bytes())
+    };
+    let Err(error) = written.and_then(|()| out.flush()) else { return true };
+    // A reader that has seen enough, as in `consul kv get -keys | head`, is not an error.
+    if error.kind() != io::ErrorKind::BrokenPipe {
+        WRITE_FAILURE.get_or_init(|| error);
+    }
+    false
+}
+
+/// Returns the reason if a part of stdout was lost, for example on a full disk.
+pub(crate) fn write_failure() -> Option<&'static io::Error> {
+    WRITE_FAILURE.get()
+}
+
+/// Writes to stderr, with control characters escaped.
+pub(crate) fn write_error(text: &str) {
+    // No place is left to report a failure.
+    let _ = io::stderr().write_all(printable::lines(text).as_bytes());
 }
 
 /// Returns JSON with an indent for each level.

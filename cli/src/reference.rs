@@ -7,9 +7,17 @@ reference`. -->
 
 # Commands
 
-`consul help COMMAND` and `consul COMMAND -help` describe a command and its flags. Flags come before
-arguments, with one or two dashes, as `-name=value` or `-name value`. Errors are printed to stderr
-with exit status 1. Unknown commands exit with 127.
+`consul help COMMAND` and `consul COMMAND -help` describe a command and its flags. Flags have one or two
+dashes, as `-name=value` or `-name value`, and can stand before or after the arguments. All words
+after `--` are arguments, and so are those after the program that `lock`, `watch` or `exec` runs.
+
+A command fails before it has any effect if it would drop a part of its command line: a surplus
+argument, a second value for a flag that takes one, or a flag that needs another one, such as
+`-modify-index` without `-cas`. An unused flag that cannot change the result gets a warning.
+
+Errors are printed to stderr with exit status 1. That includes a failed write to stdout, except for
+a closed pipe. Unknown commands exit with 127. Control characters in the output are escaped, as in
+`\\u001b`. The values of keys are only escaped on a terminal: a pipe or a file gets their exact bytes.
 
 Every command that reads data accepts `-format=json`. It then prints only JSON to stdout, with the
 field names of the [HTTP API](api/README.md). The exit status is the same in either format. As in

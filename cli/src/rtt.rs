@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::command::{Command, Outcome, Report, Run, SharedFlags, usage_error};
 use super::connect::{query_options, with_agent};
-use super::flags::{Flag, Parsed, ValueKind, with_trailing_flags};
+use super::flags::{Flag, Parsed, ValueKind};
 use super::output::FORMAT;
 
 const WAN: Flag = Flag::new(
@@ -30,7 +30,6 @@ pub const COMMAND: Command = Command {
 };
 
 fn run(parsed: &Parsed) -> Outcome {
-    let parsed = &with_trailing_flags(&COMMAND.all_flags(), parsed)?;
     let (from, to) = match parsed.args.as_slice() {
         [from] => (from.clone(), None),
         [from, to] => (from.clone(), Some(to.clone())),

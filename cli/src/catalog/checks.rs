@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use model::agentless::CheckRun;
 use model::format_duration;
 
 use crate::command::{Command, Outcome, Report, Run, SharedFlags};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
-use crate::input::too_many;
 use crate::output::{FORMAT, table};
 
 const NODE: Flag =
@@ -30,10 +29,6 @@ pub const COMMAND: Command = Command {
 };
 
 fn run(parsed: &Parsed) -> Outcome {
-    if !parsed.args.is_empty() {
-        bail!(too_many("0", parsed.args.len()));
-    }
-
     let given = [NODE, SERVICE].map(|flag| Some((flag.name, parsed.text(flag)?)));
     let pairs = Vec::from_iter(given.into_iter().flatten());
     let options = query_options(parsed);

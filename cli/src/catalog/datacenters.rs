@@ -1,11 +1,10 @@
 //! `consul catalog datacenters`.
 
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 
 use crate::command::{Command, Outcome, Report, Run, SharedFlags};
 use crate::connect::with_agent;
 use crate::flags::Parsed;
-use crate::input::too_many;
 use crate::output::FORMAT;
 
 /// Name, help text and entry point of this command.
@@ -20,9 +19,6 @@ pub const COMMAND: Command = Command {
 };
 
 fn run(parsed: &Parsed) -> Outcome {
-    if !parsed.args.is_empty() {
-        bail!(too_many("0", parsed.args.len()));
-    }
     with_agent(parsed, async |client| {
         let names = client.datacenters().await.context("Error listing datacenters")?;
         Report::lines(&names).or_json(parsed, &names)

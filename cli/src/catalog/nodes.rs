@@ -1,13 +1,12 @@
 //! `consul catalog nodes`.
 
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use client::{CatalogInstance, QueryOptions};
 use model::{Node, TextMap};
 
 use crate::command::{Command, Outcome, Report, Run, SharedFlags};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
-use crate::input::too_many;
 use crate::output::{FORMAT, table};
 
 /// Characters of a node id that the short table shows.
@@ -45,9 +44,6 @@ pub const COMMAND: Command = Command {
 };
 
 fn run(parsed: &Parsed) -> Outcome {
-    if !parsed.args.is_empty() {
-        bail!(too_many("0", parsed.args.len()));
-    }
     let options = QueryOptions {
         filter: parsed.value(FILTER).unwrap_or_default().to_owned(),
         near: parsed.value(NEAR).unwrap_or_default().to_owned(),

@@ -2,13 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result};
 use client::{Client, Error, QueryOptions};
 
 use crate::command::{Command, Outcome, Report, Run, SharedFlags};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
-use crate::input::too_many;
 use crate::output::FORMAT;
 
 /// Spaces between the longest name and the tags.
@@ -35,9 +34,6 @@ pub const COMMAND: Command = Command {
 };
 
 fn run(parsed: &Parsed) -> Outcome {
-    if !parsed.args.is_empty() {
-        bail!(too_many("0", parsed.args.len()));
-    }
     let options = QueryOptions {
         node_meta: parsed.values(NODE_META).map(|pair| pair.replacen('=', ":", 1)).collect(),
         ..query_options(parsed)

@@ -5,7 +5,7 @@ mod capture;
 
 use std::time::{Duration, SystemTime};
 
-use anyhow::{Context as _, Result, anyhow, bail};
+use anyhow::{Context as _, Result, anyhow};
 use client::Client;
 use model::{format_duration, parse_duration};
 use tokio::signal::unix::{SignalKind, signal};
@@ -126,9 +126,6 @@ impl Job {
 }
 
 fn run(parsed: &Parsed) -> Outcome {
-    if !parsed.args.is_empty() {
-        bail!("==> debug: Too many arguments provided, expected 0, got {}", parsed.args.len());
-    }
     let job = Job::read(parsed)?;
     with_agent(parsed, async |client| follow(&job, &client).await)
 }

@@ -72,7 +72,7 @@ pub const COMMAND: Command = Command {
     about: "Runs a command on all agents that match -node, -service and -tag, and prints the \
             output. Pass - as the command to read a script from stdin. An agent runs the command \
             only if its configuration sets disable_remote_exec = false. The exit status is 2 if \
-            the command failed on any agent.",
+            the command failed on any agent, or if no agent ran it.",
     flags: &[NODE, PREFIX, SERVICE, SHELL, TAG, VERBOSE, WAIT, WAIT_REPL],
     shared: SharedFlags::HttpAndServer,
     run: Run::Once(run),

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::Job;
 
-/// Exit code if the command failed on a node, or a node reported no exit code.
+/// Exit code if the command failed on a node, a node reported no exit code, or none ran it.
 const EXIT_FAILED: u8 = 2;
 /// Most keys of one execution that are remembered.
 const KEYS_MAX: usize = 1_000_000;
@@ -97,7 +97,13 @@ pub(super) async fn follow(job: &Job, client: &Client, dir: &str) -> Result<u8> 
     }
     println!("{exits} / {acks} node(s) completed / acknowledged");
     job.print_verbose(&format!("Completed in {:.2} seconds", started.elapsed().as_secs_f64()));
-    Ok(if failures > 0 || exits < acks { EXIT_FAILED } else { 0 })
+    if acks == 0 {
+        eprintln!(
+            "No node has acknowledged the command. An agent only runs it if it matches the \
+             filters and has disable_remote_exec = false."
+        );
+    }
+    Ok(if failures > 0 || exits < acks || acks == 0 { EXIT_FAILED } else { 0 })
 }
 
 /// Prints each line with the node name. Empty output is a heartbeat.

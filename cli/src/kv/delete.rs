@@ -55,7 +55,10 @@ fn run(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         if recurse {
             let done = client.kv_delete_tree(&key, datacenter).await;
-            done.with_context(|| format!("Error! Did not delete prefix {key}"))?;
+            let failed = || format!("Error! Did not delete prefix {key}");
+            if !done.with_context(failed)? {
+                bail!(failed());
+            }
             return Ok(Report::line(format!("Success! Deleted keys with prefix: {key}")));
         }
         let done = client.kv_delete(&key, index, datacenter).await;

@@ -1,14 +1,26 @@
 //! `consul kv export`.
 
-use anyhow::{Context as _, bail};
+use std::collections::HashSet;
+
+use anyhow::{Context as _, Result, bail};
 use base64::Engine as _;
+use client::{Client, QueryOptions};
+use model::{ANONYMOUS_SECRET, AclExplanation, Key, KvEntry};
 use serde_json::{Value, json};
 
 use crate::command::{Command, Outcome, Report, Run, SharedFlags};
-use crate::connect::{query_options, with_agent};
-use crate::flags::Parsed;
+use crate::connect::{query_options, token, with_agent};
+use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::too_many;
-use crate::output::{FORMAT_OF_JSON, is_json, pretty_json};
+use crate::output::{FORMAT_OF_JSON, pretty_json};
+
+const QUERY_FAILED: &str = "Error querying Consul agent";
+
+const PARTIAL: Flag = Flag::new(
+    "partial",
+    ValueKind::Bool,
+    "Export only the keys that the token can read and that JSON can name, instead of failing.",
+);
 
 /// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
@@ -16,31 +28,119 @@ pub const COMMAND: Command = Command {
     synopsis: "Exports a tree from the KV store as JSON",
     usage: "[options] [PREFIX]",
     about: "Prints all entries with the given prefix, in the JSON format that `consul kv import` \
-            reads. Without PREFIX, it prints every entry.",
-    flags: &[FORMAT_OF_JSON],
+            reads. Without PREFIX, it prints every entry. It fails if the token cannot read all \
+            of them.",
+    flags: &[FORMAT_OF_JSON, PARTIAL],
     shared: SharedFlags::HttpAndServer,
     run: Run::Once(run),
 };
 
 fn run(parsed: &Parsed) -> Outcome {
-    is_json(parsed)?;
     let prefix = match parsed.args.as_slice() {
         [] => "",
         [prefix] => prefix,
         more => bail!(too_many("1", more.len())),
     };
+    let (prefix, options) = (super::key(prefix), query_options(parsed));
     with_agent(parsed, async |client| {
-        let found = client.kv_scan(&super::key(prefix), None, &query_options(parsed)).await;
-        let found = found.context("Error querying Consul agent")?;
-        let row = |row: &model::KvEntry| {
-            let value = base64::engine::general_purpose::STANDARD.encode(&row.value.0);
-            let mut entry = json!({"key": row.key.to_text(), "flags": row.flags, "value": value});
-            if row.expire_time != model::Timestamp::default() {
-                entry["expire_time"] = row.expire_time.to_rfc3339().into();
+        let mut found = client.kv_scan(&prefix, None, &options).await.context(QUERY_FAILED)?;
+        let mut gaps = Vec::new();
+        if found.is_filtered {
+            gaps.push(format!(
+                "the token cannot read all keys with the prefix \"{prefix}\"; use one with key:read \
+                 for all of them, or a longer prefix"
+            ));
+        } else if is_denied_without_token(&client, parsed, &prefix, &options).await? {
+            gaps.push(format!(
+                "requests without a token cannot read all keys with the prefix \"{prefix}\"; pass \
+                 one with -token or CONSUL_HTTP_TOKEN"
+            ));
+        }
+        if let Some(key) = remove_misnamed(&client, &mut found.rows, &options).await? {
+            gaps.push(format!(
+                "JSON cannot name keys that are not UTF-8, such as \"{key}\"; `consul snapshot \
+                 save` keeps them"
+            ));
+        }
+        let mut err = super::warning(&found);
+        for gap in gaps {
+            if !parsed.is_set(PARTIAL) {
+                bail!(
+                    "Error! Nothing was exported: {gap}. To export only the rest, pass -partial."
+                );
             }
-            entry
-        };
+            err.push_str(&format!("Warning: the export is partial: {gap}.\n"));
+        }
         let text = pretty_json(&Value::Array(found.rows.iter().map(row).collect()), b"\t");
-        Ok(Report { err: super::warning(&found), ..Report::line(text) })
+        Ok(Report { err, ..Report::line(text) })
     })
+}
+
+fn row(row: &KvEntry) -> Value {
+    let value = base64::engine::general_purpose::STANDARD.encode(&row.value.0);
+    let mut entry = json!({"key": row.key.to_text(), "flags": row.flags, "value": value});
+    if row.expire_time != model::Timestamp::default() {
+        entry["expire_time"] = row.expire_time.to_rfc3339().into();
+    }
+    entry
+}
+
+/// Returns whether the command has no token, and lacks the permission for a part of the prefix.
+/// Agents do not reveal to such callers whether a list was filtered.
+async fn is_denied_without_token(
+    client: &Client,
+    parsed: &Parsed,
+    prefix: &Key,
+    options: &QueryOptions,
+) -> Result<bool> {
+    let given = token(parsed, &|name| std::env::var(name).ok().filter(|it| !it.is_empty()))?;
+    if !given.is_empty() && given != ANONYMOUS_SECRET {
+        return Ok(false);
+    }
+    let name = prefix.to_text();
+    // The read of any key shows the rule for the prefix itself. That also works with Consul, and
+    // with an agent that has no ACLs although its servers do.
+    match client.kv_get(&Key::from(format!("{name}any-key").as_str()), options).await {
+        Err(error) if error.status() == Some(403) => return Ok(true),
+        found => found.context(QUERY_FAILED)?,
+    };
+    // Such an agent would log the next request as an error.
+    if client.agent_self().await.is_ok_and(|it| it["DebugConfig"]["ACLsEnabled"] == false) {
+        return Ok(false);
+    }
+    // Rules for longer names can still hide keys.
+    let pairs = [("resource", "key_prefix"), ("access", "read"), ("name", &*name)];
+    match client.acl_read::<AclExplanation>(&["explain"], &pairs, options).await {
+        // Consul lacks this endpoint.
+        Err(error) if error.status() == Some(404) => Ok(false),
+        found => Ok(!found.context("Error checking the permissions; pass a token")?.allowed),
+    }
+}
+
+/// Removes the rows whose names the agent has changed to fit into JSON, and returns one of those
+/// names. An import would create other keys, or merge two.
+async fn remove_misnamed(
+    client: &Client,
+    rows: &mut Vec<KvEntry>,
+    options: &QueryOptions,
+) -> Result<Option<Key>> {
+    let mut example = None;
+    let mut confirmed = HashSet::new();
+    for row in std::mem::take(rows) {
+        if row.key.to_text().contains(char::REPLACEMENT_CHARACTER) {
+            let is_same = match client.kv_get(&row.key, options).await {
+                // A URL cannot name this key, so it came from the JSON of a transaction.
+                Err(error) if error.status() == Some(400) => true,
+                found => found.context(QUERY_FAILED)?.rows.is_some_and(|stored| {
+                    (stored.create_index, &stored.value) == (row.create_index, &row.value)
+                }),
+            };
+            if !is_same || !confirmed.insert(row.key.clone()) {
+                example = Some(row.key);
+                continue;
+            }
+        }
+        rows.push(row);
+    }
+    Ok(example)
 }

@@ -7,7 +7,7 @@ use model::{KvEntry, printable};
 
 use crate::command::{Command, Outcome, Report, Run, SharedFlags};
 use crate::connect::{query_options, with_agent};
-use crate::flags::{Flag, Parsed, ValueKind, with_trailing_flags};
+use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::too_many;
 use crate::output::{FORMAT, is_json};
 
@@ -26,8 +26,11 @@ const KEYS: Flag = Flag::new(
 );
 const RECURSE: Flag =
     Flag::new("recurse", ValueKind::Bool, "List all entries with the given prefix.");
-const SEPARATOR: Flag =
-    Flag::new("separator", ValueKind::Text("string"), "Separator for -keys. Defaults to /.");
+const SEPARATOR: Flag = Flag::new(
+    "separator",
+    ValueKind::Text("string"),
+    "Separator for -keys. Defaults to /, or to none with -recurse.",
+);
 
 /// Name, help text and entry point of this command.
 pub const COMMAND: Command = Command {
@@ -43,7 +46,6 @@ pub const COMMAND: Command = Command {
 };
 
 fn run(parsed: &Parsed) -> Outcome {
-    let parsed = &with_trailing_flags(&COMMAND.all_flags(), parsed)?;
     let argument = match parsed.args.as_slice() {
         [] => "",
         [argument] => argument,
@@ -64,13 +66,13 @@ fn run(parsed: &Parsed) -> Outcome {
 }
 
 async fn keys(client: &Client, parsed: &Parsed, prefix: &str) -> Outcome {
-    let separator = parsed.value(SEPARATOR).unwrap_or("/");
+    let separator =
+        parsed.value(SEPARATOR).unwrap_or(if parsed.is_set(RECURSE) { "" } else { "/" });
     let found = client
         .kv_scan_keys(&super::key(prefix), separator, &query_options(parsed))
         .await
         .context("Error querying Consul agent")?;
-    Report { err: super::warning(&found), ..Report::lines(&found.rows) }
-        .or_json(parsed, &found.rows)
+    Report { err: notes(&found), ..Report::lines(&found.rows) }.or_json(parsed, &found.rows)
 }
 
 async fn recurse(client: &Client, parsed: &Parsed, prefix: &str) -> Outcome {
@@ -79,7 +81,7 @@ async fn recurse(client: &Client, parsed: &Parsed, prefix: &str) -> Outcome {
     let found = client.kv_scan(&prefix, parsed.uint(AT_INDEX), &options).await;
     let found = found.context("Error querying Consul agent")?;
     if is_json(parsed)? {
-        let report = Report { err: super::warning(&found), ..Report::default() };
+        let report = Report { err: notes(&found), ..Report::default() };
         return report.or_json(parsed, &found.rows);
     }
     let mut out = Vec::new();
@@ -96,7 +98,7 @@ async fn recurse(client: &Client, parsed: &Parsed, prefix: &str) -> Outcome {
             out.push(b'\n');
         }
     }
-    Ok(Report { out, is_raw: true, err: super::warning(&found), ..Report::default() })
+    Ok(Report { out, is_raw: true, err: notes(&found), ..Report::default() })
 }
 
 async fn one(client: &Client, parsed: &Parsed, argument: &str) -> Outcome {
@@ -143,4 +145,10 @@ fn detailed(row: &KvEntry, value: &[u8]) -> Vec<u8> {
     out.extend_from_slice(value);
     out.push(b'\n');
     out
+}
+
+/// Returns the text for stderr after a list.
+fn notes<T>(list: &client::KvScan<T>) -> String {
+    let hidden = "Warning: the list lacks keys that the token cannot read.\n";
+    super::warning(list) + if list.is_filtered { hidden } else { "" }
 }

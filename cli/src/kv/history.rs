@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::command::{Command, Outcome, Report, Run, SharedFlags};
 use crate::connect::{query_options, with_agent};
-use crate::flags::{Flag, Parsed, ValueKind, with_trailing_flags};
+use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::too_many;
 use crate::output::{FORMAT, table};
 
@@ -27,7 +27,6 @@ pub const COMMAND: Command = Command {
 };
 
 fn run(parsed: &Parsed) -> Outcome {
-    let parsed = &with_trailing_flags(&COMMAND.all_flags(), parsed)?;
     let key = match parsed.args.as_slice() {
         [] => bail!("Error! Missing KEY argument"),
         [key] => super::key(key),

@@ -13,7 +13,7 @@ use super::{datacenter, group};
 use crate::advice::Visibility;
 use crate::command::{Command, Outcome, Report, Run, SharedFlags, error_text};
 use crate::connect::{query_options, with_agent};
-use crate::flags::{Flag, Parsed, ValueKind, with_trailing_flags};
+use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input;
 use crate::output::FORMAT;
 
@@ -307,9 +307,6 @@ struct Verdict {
 }
 
 fn check(parsed: &Parsed) -> Outcome {
-    // Other words stay arguments, because the exit code 1 of an error would mean "denied".
-    let parsed =
-        &with_trailing_flags(&CHECK.all_flags(), parsed).unwrap_or_else(|_| parsed.clone());
     let [source, destination] = parsed.args.as_slice() else {
         let err = "Error: command requires exactly two arguments: src and dst\n".to_owned();
         return Ok(Report { err, code: 2, ..Report::default() });
@@ -353,7 +350,6 @@ async fn depends_on_requests(
 }
 
 fn get(parsed: &Parsed) -> Outcome {
-    let parsed = &with_trailing_flags(&GET.all_flags(), parsed)?;
     with_agent(parsed, async |client| {
         let found: Document<Intention> = match parsed.args.as_slice() {
             [id] => client
@@ -422,7 +418,6 @@ fn long_date(text: &str) -> String {
 }
 
 fn matching(parsed: &Parsed) -> Outcome {
-    let parsed = &with_trailing_flags(&MATCH.all_flags(), parsed)?;
     let [name] = parsed.args.as_slice() else {
         bail!("Error: command requires exactly one argument: src or dst");
     };

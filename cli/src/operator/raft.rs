@@ -1,8 +1,8 @@
 //! `consul operator raft`.
 
 use anyhow::{Context as _, bail};
-use client::PeerToRemove;
-use model::RaftServer;
+use client::{Method, PeerToRemove};
+use model::{Json, RaftServer};
 
 use crate::command::{Command, DATACENTER, Outcome, Report, Run, SharedFlags};
 use crate::connect::{query_options, with_agent};
@@ -135,7 +135,10 @@ fn remove_peer(parsed: &Parsed) -> Outcome {
 
 fn transfer_leader(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
-        let done = client.raft_transfer_leader(parsed.text(LEADER_ID)).await;
-        done.map(|()| Report::line("Success")).context("Error transferring leadership")
+        let mut pairs = crate::mesh::datacenter(parsed);
+        pairs.extend(parsed.text(LEADER_ID).map(|id| ("id", id)));
+        let below = ["operator", "raft", "transfer-leader"];
+        let done = client.write_document(Method::Post, &below, &pairs, &Json::Null).await;
+        done.map(|_| Report::line("Success")).context("Error transferring leadership")
     })
 }

@@ -84,7 +84,7 @@ pub(super) fn lock_as_owner(data_dir: &Path) -> Result<DataDirLock> {
 /// Returns the node ID in a data directory.
 pub(super) fn node_id(data_dir: &Path) -> Result<Uuid> {
     let file = data_dir.join("node-id");
-    let text = std::fs::read_to_string(&file).with_context(|| format!("{}", file.display()))?;
+    let text = text_file::read(&file).with_context(|| format!("{}", file.display()))?;
     Uuid::parse_str(text.trim()).with_context(|| format!("{}", file.display()))
 }
 

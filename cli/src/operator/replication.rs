@@ -10,9 +10,8 @@ use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
 use crate::output::{FORMAT, table};
 
-const ACCEPT: &str = "Resume replication from the given datacenter after it has been rebuilt. \
-                      This deletes the local copies of any data that the rebuilt datacenter no \
-                      longer has.";
+const ACCEPT: &str = "Resume paused replication from the given datacenter. This deletes or \
+                      replaces the local data that differs from it.";
 
 const ACCEPT_SOURCE: Flag = Flag::new("accept-source", ValueKind::Text("datacenter"), ACCEPT);
 

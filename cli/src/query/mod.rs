@@ -11,7 +11,7 @@ use self::definition::{FLAGS, defined, describe, failover};
 use crate::advice::{Visibility, with_advice};
 use crate::command::{Command, Outcome, Report, Run, SharedFlags, usage_error};
 use crate::connect::query_options;
-use crate::flags::{Flag, Parsed, ValueKind, with_trailing_flags};
+use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::too_many;
 use crate::mesh::datacenter;
 use crate::output::{FORMAT, table};
@@ -167,9 +167,6 @@ fn argument(parsed: &Parsed) -> Result<&str> {
 }
 
 fn list(parsed: &Parsed) -> Outcome {
-    if !parsed.args.is_empty() {
-        return Err(usage_error(too_many("0", parsed.args.len())));
-    }
     with_advice(parsed, async |client| {
         let (mut queries, note) = all(&client, parsed).await?;
         queries.sort_by(|one, other| one.name.cmp(&other.name));
@@ -195,7 +192,6 @@ fn list(parsed: &Parsed) -> Outcome {
 }
 
 fn read(parsed: &Parsed) -> Outcome {
-    let parsed = &with_trailing_flags(&READ.all_flags(), parsed)?;
     let text = argument(parsed)?;
     with_advice(parsed, async |client| {
         let query = find(&client, parsed, text).await?;
@@ -209,7 +205,6 @@ fn explain(parsed: &Parsed) -> Outcome {
     struct Explanation {
         query: PreparedQuery,
     }
-    let parsed = &with_trailing_flags(&EXPLAIN.all_flags(), parsed)?;
     let below = format!("{}/explain", argument(parsed)?);
     with_advice(parsed, async |client| {
         let found = get(&client, &below, &[], &query_options(parsed)).await;
@@ -220,7 +215,6 @@ fn explain(parsed: &Parsed) -> Outcome {
 }
 
 fn execute(parsed: &Parsed) -> Outcome {
-    let parsed = &with_trailing_flags(&EXECUTE.all_flags(), parsed)?;
     let below = format!("{}/execute", argument(parsed)?);
     let limit = parsed.uint(LIMIT).unwrap_or_default().to_string();
     let near = parsed.text(NEAR).unwrap_or_default().to_owned();
@@ -253,7 +247,6 @@ fn execute(parsed: &Parsed) -> Outcome {
 }
 
 fn create(parsed: &Parsed) -> Outcome {
-    let parsed = &with_trailing_flags(&CREATE.all_flags(), parsed)?;
     if parsed.args.len() > 1 {
         return Err(usage_error(too_many("at most 1", parsed.args.len())));
     }
@@ -271,7 +264,6 @@ fn create(parsed: &Parsed) -> Outcome {
 }
 
 fn update(parsed: &Parsed) -> Outcome {
-    let parsed = &with_trailing_flags(&UPDATE.all_flags(), parsed)?;
     let (text, file) = match parsed.args.as_slice() {
         [text] if FLAGS.iter().any(|flag| parsed.value(*flag).is_some()) => (text, None),
         [text, file] => (text, Some(file)),
@@ -286,7 +278,6 @@ fn update(parsed: &Parsed) -> Outcome {
 }
 
 fn delete(parsed: &Parsed) -> Outcome {
-    let parsed = &with_trailing_flags(&DELETE.all_flags(), parsed)?;
     let text = argument(parsed)?;
     with_advice(parsed, async |client| {
         let query = find(&client, parsed, text).await?;

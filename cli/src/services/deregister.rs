@@ -30,10 +30,7 @@ fn run(parsed: &Parsed) -> Outcome {
         }
         (Some(id), true) => vec![id.to_owned()],
         (None, false) => {
-            let id = |service: &model::Json| match super::text(service, "ID") {
-                "" => super::text(service, "Name").to_owned(),
-                id => id.to_owned(),
-            };
+            let id = |service: &model::Json| super::id_of(service).to_owned();
             super::from_files(&parsed.args, ID)?.iter().map(id).collect()
         }
     };

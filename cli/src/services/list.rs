@@ -8,7 +8,7 @@ use super::host_and_port;
 use crate::advice::{Visibility, with_advice};
 use crate::command::{Command, Outcome, Report, Run, SharedFlags, usage_error};
 use crate::connect::query_options;
-use crate::flags::{Flag, Parsed, ValueKind, with_trailing_flags};
+use crate::flags::{Flag, Parsed, ValueKind};
 use crate::input::too_many;
 use crate::output::{FORMAT, table};
 
@@ -38,7 +38,6 @@ pub const COMMAND: Command = Command {
 };
 
 fn run(parsed: &Parsed) -> Outcome {
-    let parsed = &with_trailing_flags(&COMMAND.all_flags(), parsed)?;
     let (path, name) = match parsed.args.as_slice() {
         [] => ("/v1/health/services", ""),
         [name] => ("/v1/health/service", name.as_str()),

@@ -10,9 +10,8 @@ use serde_json::json;
 use self::holders::{Holder, Holders, Selector};
 use crate::advice::with_advice;
 use crate::command::{Command, DATACENTER, Outcome, Report, Run, SharedFlags, usage_error};
-use crate::flags::{Flag, Parsed, ValueKind, with_trailing_flags};
-use crate::input::too_many;
-use crate::output::{FORMAT, fields, is_json, table};
+use crate::flags::{Flag, Parsed, ValueKind};
+use crate::output::{FORMAT, fields, table};
 
 /// Number of keys in a row of `list`.
 const LOCKS_IN_ROW: usize = 3;
@@ -129,9 +128,6 @@ pub const CREATE: Command = Command {
 };
 
 fn list(parsed: &Parsed) -> Outcome {
-    if !parsed.args.is_empty() {
-        return Err(usage_error(too_many("0", parsed.args.len())));
-    }
     with_advice(parsed, async |client| {
         let prefix = parsed.text(PREFIX);
         let mut found = Holders::read(&client, parsed, prefix.unwrap_or_default()).await?;
@@ -177,7 +173,6 @@ fn selector(parsed: &Parsed) -> anyhow::Result<Selector<'_>> {
 }
 
 fn read(parsed: &Parsed) -> Outcome {
-    let parsed = &with_trailing_flags(&READ.all_flags(), parsed)?;
     let selector = selector(parsed)?;
     with_advice(parsed, async |client| {
         let (holder, err) = selector.find(&client, parsed).await?;
@@ -212,9 +207,7 @@ fn describe(holder: &Holder) -> Vec<String> {
 }
 
 fn destroy(parsed: &Parsed) -> Outcome {
-    let parsed = &with_trailing_flags(&DESTROY.all_flags(), parsed)?;
     let selector = selector(parsed)?;
-    is_json(parsed)?;
     with_advice(parsed, async |client| {
         let (holder, err) = selector.find(&client, parsed).await?;
         let session = &holder.session;
@@ -235,7 +228,6 @@ fn destroy(parsed: &Parsed) -> Outcome {
 }
 
 fn renew(parsed: &Parsed) -> Outcome {
-    let parsed = &with_trailing_flags(&RENEW.all_flags(), parsed)?;
     let selector = selector(parsed)?;
     with_advice(parsed, async |client| {
         let id = selector.find(&client, parsed).await?.0.session.id;
@@ -248,10 +240,6 @@ fn renew(parsed: &Parsed) -> Outcome {
 }
 
 fn create(parsed: &Parsed) -> Outcome {
-    if !parsed.args.is_empty() {
-        return Err(usage_error("Unexpected argument; set the name with -name."));
-    }
-    is_json(parsed)?;
     let text = |flag| parsed.text(flag).unwrap_or_default().to_owned();
     let request = SessionRequest {
         name: text(NAME),

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant, SystemTime};
 use anyhow::{Context as _, Result};
 use client::progress::stall_timeout;
 use client::{Client, Contender, LockOptions, QueryOptions};
+use local::watch::run::backoff;
 use model::printable;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -22,6 +23,8 @@ use crate::flags::Parsed;
 
 /// Delay before the lock is tried again after it could not be had at all.
 const LOCK_RETRY: Duration = Duration::from_secs(5);
+/// Number of attempts for one scheduled snapshot. The next ones wait for an interval.
+const ATTEMPTS: u32 = 5;
 /// Timeout for releasing the lock when the agent is stopped.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time without progress after which a snapshot counts as failed, unless the interval is longer.
@@ -89,6 +92,8 @@ struct Worker {
     /// also after a reload or a lost lock, because additional snapshots would replace retained
     /// ones.
     saved_at: Cell<Option<Instant>>,
+    /// Number of failed attempts for the snapshot that is due.
+    failures: Cell<u32>,
 }
 
 impl Worker {
@@ -104,6 +109,7 @@ impl Worker {
             options: query_options(&parsed),
             last: watch::Sender::new(LastSave::None),
             saved_at: Cell::new(None),
+            failures: Cell::new(0),
         })
     }
 
@@ -170,12 +176,20 @@ impl Worker {
         }
         log_line("Obtained leadership");
         tokio::select! {
-            // Earlier attempts would load the servers, and could replace all retained snapshots.
-            () = self.save_until_failure() => return self.plan.interval.max(LOCK_RETRY),
+            () = self.save_until_failure() => return self.retry_delay(),
             () = contender.lost() => log_line("Lost leadership, stopped taking snapshots"),
             _ = stop.wait_for(|stop| *stop) => {}
         }
         LOCK_RETRY
+    }
+
+    /// Returns the time between a failure and the next attempt. The lock is free during that time,
+    /// so that another process can take over.
+    fn retry_delay(&self) -> Duration {
+        let delay = retry_delay(self.failures.get(), self.plan.interval);
+        self.failures.set(self.failures.get() % ATTEMPTS);
+        log_line(&format!("Next attempt in {}s", delay.as_secs()));
+        delay
     }
 
     fn lock_failed(&self, text: &str) {
@@ -204,6 +218,7 @@ impl Worker {
                 sleep(delay).await;
             }
             let started_at = Instant::now();
+            self.failures.set(self.failures.get() + 1);
             match stall_timeout(self.plan.interval.max(SAVE_TIMEOUT), Box::pin(self.save())).await {
                 Ok(Ok(text)) => log_line(&text),
                 Ok(Err(error)) => break error_text(&error),
@@ -218,7 +233,10 @@ impl Worker {
 
     /// Saves a snapshot and, if configured, its receipt. Returns the log message.
     async fn save(&self) -> Result<String> {
-        let receipt = self.plan.store.save(&self.client, &self.options, self.plan.retain).await?;
+        let mut receipt = self.plan.store.save(&self.client, &self.options).await?;
+        // Later errors get no early attempt, whose snapshot would replace a retained one.
+        self.failures.set(0);
+        receipt.removed = self.plan.store.prune(self.plan.retain).await?;
         if let Some(path) = &self.plan.receipt {
             let text = serde_json::to_string(&receipt).unwrap_or_default() + "\n";
             std::fs::write(path, text)
@@ -228,10 +246,28 @@ impl Worker {
     }
 }
 
+/// Returns the delay after a number of failed attempts for one snapshot. Zero means that the
+/// snapshot was stored.
+fn retry_delay(failures: u32, interval: Duration) -> Duration {
+    let delay = if (1..ATTEMPTS).contains(&failures) { backoff(failures) } else { interval };
+    delay.min(interval).max(LOCK_RETRY)
+}
+
 /// Prints a log line with a timestamp.
 fn log_line(text: &str) {
-    use std::io::Write as _;
-    let time = humantime::format_rfc3339_seconds(SystemTime::now());
-    // A closed output does not stop the backups.
-    let _ = writeln!(std::io::stdout(), "{time} {}", printable::line(text));
+    println!("{} {}", humantime::format_rfc3339_seconds(SystemTime::now()), printable::line(text));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_few_attempts_come_early_and_none_later_than_the_interval() {
+        let delays = |interval| {
+            [0, 1, 2, 3, 4, 5].map(|it| retry_delay(it, Duration::from_secs(interval)).as_secs())
+        };
+        assert_eq!(delays(3600), [3600, 5, 20, 45, 80, 3600]);
+        assert_eq!(delays(30), [30, 5, 20, 30, 30, 30]);
+    }
 }

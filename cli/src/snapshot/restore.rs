@@ -2,16 +2,18 @@
 
 use std::fs::File;
 use std::io::{self, Read as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result, anyhow, bail};
 use bytes::Bytes;
-use client::os_error_text;
+use client::{Client, QueryOptions, os_error_text};
 
 use super::progress::Progress;
-use super::settings::{SOURCE_FLAGS, source};
+use super::save::save;
+use super::settings::{BACKUP, NO_BACKUP, RESTORE_FLAGS, source};
 use super::store::Scratch;
-use crate::command::{Command, DATACENTER, Outcome, Report, Run, SharedFlags};
+use crate::command::{Command, DATACENTER, Outcome, Report, Run, SharedFlags, error_text};
 use crate::connect::with_agent;
 use crate::flags::Parsed;
 
@@ -24,9 +26,10 @@ pub const COMMAND: Command = Command {
     synopsis: "Restores the cluster state from a snapshot",
     usage: "[options] FILE",
     about: "Replaces the complete state of the datacenter with a snapshot from Concord or Consul. \
-            If the file is invalid, the state is left unchanged. With -aws-s3-bucket, FILE is the \
+            It first saves the current state to a file, with which you can undo the restore. \
+            If the snapshot is invalid, the state is left unchanged. With -aws-s3-bucket, FILE is the \
             name of a snapshot in the bucket.",
-    flags: SOURCE_FLAGS,
+    flags: RESTORE_FLAGS,
     shared: SharedFlags::HttpAndServer,
     run: Run::Once(run),
 };
@@ -44,10 +47,44 @@ fn run(parsed: &Parsed) -> Outcome {
             bucket.get(name, path).await.map_err(anyhow::Error::msg)?;
         }
         let datacenter = parsed.value(DATACENTER).unwrap_or_default();
-        let restored =
-            client.snapshot_restore(datacenter, futures::stream::iter(pieces(path)?)).await;
+        let archive = futures::stream::iter(pieces(path)?);
+        if !parsed.is_set(NO_BACKUP) {
+            let backup = backup_path(parsed, source.is_none().then_some(path))?;
+            back_up(&client, datacenter, &backup).await?;
+        }
+        let restored = client.snapshot_restore(datacenter, archive).await;
         restored.map(|()| Report::line("Restored snapshot")).context("Error restoring snapshot")
     })
+}
+
+/// Returns the new file for the current state. `snapshot` is the file to restore, if it is local.
+fn backup_path(parsed: &Parsed, snapshot: Option<&Path>) -> Result<PathBuf> {
+    // The directory of `/dev/stdin`, which is a link, is no place for a backup.
+    let is_file = |path: &&Path| path.symlink_metadata().is_ok_and(|it| it.is_file());
+    let name = format!("consul-before-restore-{}.snap", UNIX_EPOCH.elapsed()?.as_millis());
+    let path = match (parsed.text(BACKUP).map(Path::new), snapshot.filter(is_file)) {
+        (Some(dir), _) if dir.is_dir() => dir.join(name),
+        (Some(file), _) => file.to_owned(),
+        (None, Some(snapshot)) => snapshot.with_file_name(name),
+        (None, None) => name.into(),
+    };
+    if path.symlink_metadata().is_ok() {
+        bail!("Nothing was restored: {} exists; pass a new file with -backup", path.display());
+    }
+    Ok(path)
+}
+
+async fn back_up(client: &Client, datacenter: &str, path: &Path) -> Result<()> {
+    let options = QueryOptions { datacenter: datacenter.to_owned(), ..QueryOptions::default() };
+    if let Err(error) = save(client, &options, path).await {
+        bail!(
+            "Nothing was restored, because the current state could not be saved first: {}\n\
+             -backup=PATH saves it elsewhere, and -no-backup restores without a copy.",
+            error_text(&error)
+        );
+    }
+    eprintln!("Saved the current state to {}; restore it to undo this restore.", path.display());
+    Ok(())
 }
 
 /// Streams a file in chunks.

@@ -2,6 +2,7 @@
 //! variables of S3 tools, in this order. The file has the format of Consul's snapshot agent;
 //! unsupported settings are reported.
 
+use std::collections::HashMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -65,10 +66,13 @@ const ENCRYPTION: Flag =
 const CONFIG_DIR: Flag = Flag::new(
     "config-dir",
     ValueKind::Text("path"),
-    "Directory with .hcl and .json configuration files.",
+    "Directory with .hcl and .json configuration files. May be repeated.",
 );
-const CONFIG_FILE: Flag =
-    Flag::new("config-file", ValueKind::Text("path"), "Configuration file, in JSON or HCL.");
+const CONFIG_FILE: Flag = Flag::new(
+    "config-file",
+    ValueKind::Text("path"),
+    "Configuration file, in JSON or HCL. May be repeated.",
+);
 const INTERVAL: Flag = Flag::new(
     "interval",
     ValueKind::Text("1h"),
@@ -118,9 +122,28 @@ const SOURCE_BUCKET: Flag = Flag::new(
     "Bucket that contains FILE, under -aws-s3-key-prefix.",
 );
 
+pub const BACKUP: Flag = Flag::new(
+    "backup",
+    ValueKind::Text("path"),
+    "New file, or directory, in which to save the state that the restore replaces. Defaults to \
+     the directory of FILE, or to the current one for a bucket or a pipe.",
+);
+pub const NO_BACKUP: Flag =
+    Flag::new("no-backup", ValueKind::Bool, "Do not save the state that the restore replaces.");
+
 /// The flags of `consul snapshot restore`.
-pub const SOURCE_FLAGS: &[Flag] =
-    &[KEY_ID, SOURCE_BUCKET, ENDPOINT, KEY_PREFIX, REGION, STYLE, SECRET_KEY, SCRATCH];
+pub const RESTORE_FLAGS: &[Flag] = &[
+    KEY_ID,
+    SOURCE_BUCKET,
+    ENDPOINT,
+    KEY_PREFIX,
+    REGION,
+    STYLE,
+    SECRET_KEY,
+    BACKUP,
+    SCRATCH,
+    NO_BACKUP,
+];
 
 /// Settings of the command.
 pub struct Plan {
@@ -146,7 +169,7 @@ pub fn with_files(parsed: &Parsed) -> Result<(Parsed, Vec<String>)> {
             }
         } else if *name == CONFIG_FILE.name && !path.is_empty() {
             let failed = || format!("Cannot use {path}");
-            files.add(&std::fs::read_to_string(path).with_context(failed)?).with_context(failed)?;
+            files.add(&text_file::read(path).with_context(failed)?).with_context(failed)?;
         }
     }
     let FileSettings { mut flags, warnings } = files;
@@ -214,6 +237,7 @@ impl FileSettings {
         let document = config::parse_document(text)?;
         let node = Node::from(&document);
         let root = Decoder::new(&node, &lenient::refuse);
+        let start = self.flags.len();
         for block in root.entries()? {
             if same_name(block.name(), "snapshot_agent") {
                 self.add_block("", &block)?;
@@ -223,6 +247,12 @@ impl FileSettings {
                 // The agent can share the files.
                 self.warnings
                     .push(format!("Ignoring {}, which is not in snapshot_agent", block.path()));
+            }
+        }
+        let mut earlier = HashMap::new();
+        for (name, value) in &self.flags[start..] {
+            if earlier.insert(name, value).is_some_and(|other| other != value) {
+                bail!("the setting for -{name} has two values in this file; remove one of them");
             }
         }
         Ok(())
@@ -238,7 +268,10 @@ impl FileSettings {
                     ValueKind::Uint => field.decode::<u64>()?.to_string(),
                     _ => field.decode::<String>()?,
                 };
-                self.flags.push((flag.name, value));
+                // Consul's sample file has `"token": ""`.
+                if !value.is_empty() || ![TOKEN.name, TOKEN_FILE.name].contains(&flag.name) {
+                    self.flags.push((flag.name, value));
+                }
             } else if ["snapshot", "local_storage", "aws_storage"].iter().any(is_key) {
                 self.add_block(&format!("{key}."), &field)?;
             } else if is_key(&"aws_storage.s3_force_path_style") {

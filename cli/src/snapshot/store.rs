@@ -40,13 +40,8 @@ pub struct Receipt {
 }
 
 impl Store {
-    /// Saves one snapshot and removes the oldest beyond `retain` (0 keeps all).
-    pub async fn save(
-        &self,
-        client: &Client,
-        options: &QueryOptions,
-        retain: usize,
-    ) -> Result<Receipt> {
+    /// Saves one snapshot.
+    pub async fn save(&self, client: &Client, options: &QueryOptions) -> Result<Receipt> {
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let name = format!("{PREFIX}{:015}{SUFFIX}", now.as_millis());
         let (index, sum, size) = match self {
@@ -61,11 +56,16 @@ impl Store {
                 saved
             }
         };
+        Ok(Receipt { name, index, size, sum, removed: Vec::new() })
+    }
+
+    /// Removes the oldest snapshots beyond `retain` (0 keeps all), and returns their names.
+    pub async fn prune(&self, retain: usize) -> Result<Vec<String>> {
         let removed = too_old(self.list().await?, retain);
         for old in &removed {
             self.remove(old).await.with_context(|| format!("Cannot remove {old}"))?;
         }
-        Ok(Receipt { name, index, size, sum, removed })
+        Ok(removed)
     }
 
     /// Returns the directory, or the bucket with its prefix.

@@ -137,7 +137,7 @@ impl Case<'_> {
                 root(
                     agent,
                     "PUT",
-                    &format!("/v1/kv/{prefix}{round}?copy-from={prefix}"),
+                    &format!("/v1/kv/{prefix}/{round}?copy-from={prefix}"),
                     &Value::Null,
                 );
             }

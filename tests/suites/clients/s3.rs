@@ -55,15 +55,16 @@ impl Gateway {
 
     /// Returns a snapshot command for this store. The secret key is passed in the environment.
     fn command(&self, server: &Agent, secret: &str) -> Command {
+        self.command_with(server, secret, &[])
+    }
+
+    /// Like [`Self::command`], with other values for some flags.
+    fn command_with(&self, server: &Agent, secret: &str, others: &[&str]) -> Command {
+        let endpoint = format!("-aws-s3-endpoint=http://{}", self.address);
+        let mut flags = vec!["-aws-s3-bucket=backups", "-aws-s3-region=eu-west-1", &endpoint];
+        flags.retain(|flag| others.iter().all(|it| it.split('=').next() != flag.split('=').next()));
         let mut command = Command::new(Program::ours().path());
-        command.args([
-            "snapshot",
-            "agent",
-            "-aws-s3-bucket=backups",
-            "-aws-s3-region=eu-west-1",
-            "-retain=2",
-        ]);
-        command.arg(format!("-aws-s3-endpoint=http://{}", self.address));
+        command.args(["snapshot", "agent", "-retain=2"]).args(flags).args(others);
         command.env("CONSUL_HTTP_ADDR", server.address().port(8500).to_string());
         command.env("AWS_ACCESS_KEY_ID", KEY).env("AWS_SECRET_ACCESS_KEY", secret);
         command.stdin(Stdio::null());
@@ -188,6 +189,7 @@ fn a_large_snapshot_is_stored_in_parts_and_restored() {
     let restored = server.output_of(&[
         "snapshot",
         "restore",
+        "-no-backup",
         "-aws-s3-bucket=backups",
         "-aws-s3-region=eu-west-1",
         &format!("-aws-s3-endpoint=http://{}", gateway.address),
@@ -203,7 +205,7 @@ fn errors_of_the_store_are_reported() {
     let gateway = Gateway::start();
     let server = Agent::server(&Program::ours(), &["-node=n1"]);
     let refused = |secret: &str, more: &[&str]| {
-        let (is_ok, text) = printed(gateway.command(&server, secret).arg("-interval=0").args(more));
+        let (is_ok, text) = printed(gateway.command_with(&server, secret, more).arg("-interval=0"));
         assert!(!is_ok, "{text}");
         text
     };

@@ -95,6 +95,28 @@ fn one_that_cannot_write_gives_up_the_lock_and_fails_its_check() {
 }
 
 #[test]
+fn a_failed_snapshot_is_repeated_before_the_next_interval() {
+    let server = Agent::server(&Program::ours(), &["-node=n1"]);
+    server.wait_until_registered("n1");
+    let dir = tempfile::tempdir().expect("a folder");
+    let path = dir.path().join("disk/snapshots");
+    let mut command = Command::new(server.program().path());
+    command.args(["snapshot", "agent", "-interval=24h", "-local-path"]).arg(&path);
+    command.env("CONSUL_HTTP_ADDR", server.address().port(8500).to_string());
+    let _running = Running(command.stdout(Stdio::null()).spawn().expect("it runs"));
+    let until_check = |part: &str| {
+        eventually(part, TIMEOUT, || {
+            let checks = server.get_json("/v1/health/checks/consul-snapshot").to_string();
+            checks.contains(part).then_some(()).ok_or(checks)
+        });
+    };
+    until_check("snapshot failed");
+    std::fs::create_dir_all(&path).expect("a folder");
+    until_check("passing");
+    assert_eq!(snapshots(&path).len(), 1);
+}
+
+#[test]
 fn one_that_cannot_use_the_lock_fails_its_check() {
     let (program, dir) = (Program::ours(), tempfile::tempdir().expect("a folder"));
     let acl = r#"-hcl=acl { enabled = true default_policy = "allow" tokens { master = "root" } }"#;

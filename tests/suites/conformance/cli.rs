@@ -84,7 +84,6 @@ const LINES: &str = "
     kv delete -cas -modify-index=4 a/b
     kv delete -recurse -cas a
     kv delete -recurse -cas -modify-index=4 a
-    kv import [{\"key\":\"/a\",\"value\":\"eA==\"}]
     kv delete -modify-index=4 a/b
     kv export
     kv export a/
@@ -182,7 +181,6 @@ const LINES: &str = "
     info
     join
     join -wan
-    leave surplus
     force-leave
     force-leave a b
     force-leave -prune nope
@@ -338,8 +336,8 @@ fn keys_are_copied_and_moved() {
         ("kv copy web/ old/", done("Success! Copied keys with prefix: web/ to: old/")),
         ("kv move /web/b/ old/", done("Success! Moved keys with prefix: web/b/ to: old/")),
         ("kv get -recurse", done("old/a:x\nold/b/c:y\nold/c:y\nweb/a:x")),
-        ("kv copy none/ x/", refused("Error! No keys with prefix: none/")),
-        ("kv move none/ x/", refused("Error! No keys with prefix: none/")),
+        ("kv copy none/ x/", refused("Error! No key or folder exists at: none/")),
+        ("kv move none/ x/", refused("Error! No key or folder exists at: none/")),
         ("kv copy a", refused("Error! Missing SRC and DST arguments")),
         ("kv move a b c", refused("Error! Too many arguments (expected 2, got 3)")),
         (
@@ -410,7 +408,7 @@ fn help_goes_to_the_standard_output_and_misuse_does_not() {
         ("", "", "Usage: consul [--version] [--help] <command> [<args>]", 127),
         ("bogus", "", "Available commands are:", 127),
         ("--help", "    kv              Reads and writes the key-value store", "", 0),
-        ("kv", "", "Copies keys from one prefix to another\n    delete", 1),
+        ("kv", "", "Copies a key or a folder of keys\n    delete", 1),
         ("kv bogus", "", "Subcommands:", 1),
         ("help", "Available commands are:", "", 0),
         ("help kv", "Usage: consul kv <subcommand>", "", 0),
@@ -434,7 +432,7 @@ fn help_goes_to_the_standard_output_and_misuse_does_not() {
         ("version", &format!("Consul v{CONSUL_API_VERSION}\n"), "", 0),
         ("-v", &format!("Consul v{CONSUL_API_VERSION}\n"), "", 0),
         ("version -format=json", &format!("   \"Version\": \"{CONSUL_API_VERSION}\""), "", 0),
-        ("version -format=x", "", "Unknown format: x", 1),
+        ("version -format=x", "", "Invalid format \"x\"", 1),
         ("keygen", "=\n", "", 0),
         ("validate", "", "Must specify at least one config file or directory", 1),
         (

@@ -77,7 +77,9 @@ fn exec_of_either_program_runs_on_agents_of_either() {
             }
             let (out, _, code) =
                 run(&program, &address, dir.path(), &["exec", "-wait=1s", "-node=none", "true"]);
-            assert_eq!((out.as_str(), code), ("0 / 0 node(s) completed / acknowledged\n", Some(0)));
+            // Consul reports success although nothing has run.
+            let wanted = Some(if program.path() == Program::ours().path() { 2 } else { 0 });
+            assert_eq!((out.as_str(), code), ("0 / 0 node(s) completed / acknowledged\n", wanted));
             // A command without output for longer than the wait time must still complete.
             let (out, _, _) =
                 run(&program, &address, dir.path(), &["exec", "-wait=1s", "-verbose", "sleep 3"]);
@@ -110,10 +112,8 @@ fn agents_ignore_exec_unless_it_is_enabled() {
     let line = format!("touch {}", ran.display());
     let (out, err, code) =
         run(&Program::ours(), &address, dir.path(), &["exec", "-wait=1s", &line]);
-    assert_eq!(
-        (out.as_str(), err.as_str(), code),
-        ("0 / 0 node(s) completed / acknowledged\n", "", Some(0))
-    );
+    assert!(err.contains("disable_remote_exec = false"), "{err}");
+    assert_eq!((out.as_str(), code), ("0 / 0 node(s) completed / acknowledged\n", Some(2)));
     assert!(
         !ran.exists() && agent.log().contains("ignoring remote exec event, disabled."),
         "{}",
@@ -268,7 +268,7 @@ fn debug_refuses_what_it_cannot_do() {
         ("-interval=1s", "==> Capture validation failed: interval must be longer than 5s"),
         ("-capture=zz", "==> Capture validation failed: target not found: zz"),
         ("-output=taken", "==> Capture validation failed: output directory already exists: taken"),
-        ("extra", "==> debug: Too many arguments provided, expected 0, got 1"),
+        ("extra", "Too many arguments (expected 0, got 1)"),
     ] {
         let (_, err, code) = run(&Program::ours(), &address, dir.path(), &["debug", flag]);
         assert_eq!((err.trim(), code), (text, Some(1)), "{flag}");

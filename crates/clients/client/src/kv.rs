@@ -1,8 +1,9 @@
 //! `/v1/kv`.
 
 use bytes::Bytes;
-use model::{Key, KvEntry, SessionId};
+use model::{Blob, Json, Key, KvCopy, KvEntry, SessionId, TxnError};
 use serde::de::DeserializeOwned;
+use serde_json::json;
 
 use crate::error::Error;
 use crate::query::{QueryOptions, QueryResponse, Target};
@@ -49,6 +50,26 @@ pub struct PutOptions {
     pub ttl: String,
     /// Datacenter; defaults to the agent's own.
     pub datacenter: String,
+}
+
+/// Write of a key in a transaction.
+#[derive(Clone, Debug)]
+pub struct KvWrite<'a> {
+    /// Name. Unlike in a URL, each slash and dot keeps its place.
+    pub key: &'a str,
+    /// Value.
+    pub value: &'a [u8],
+    /// Flags to store.
+    pub flags: u64,
+    /// Lifetime of the entry, such as `30s`. Not in Consul.
+    pub ttl: Option<String>,
+}
+
+/// Response to a transaction that was rolled back.
+#[derive(serde::Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Refusals {
+    errors: Vec<TxnError>,
 }
 
 /// Version of a key.
@@ -194,17 +215,43 @@ impl Client {
         self.change(Method::Delete, &to, Bytes::new()).await
     }
 
-    /// Copies all keys with a prefix to another prefix, atomically. Returns false if there are
+    /// Copies or moves a key and the keys in its folder, atomically. Returns false if there are
     /// none. Not in Consul.
-    pub async fn kv_copy(&self, from: &Key, to: &Key, datacenter: &str) -> Result<bool, Error> {
-        let to = target(to).pair("copy-from", &from.to_string()).optional("dc", datacenter);
+    pub async fn kv_copy(&self, copy: &KvCopy, datacenter: &str) -> Result<bool, Error> {
+        let verb = if copy.is_move { "move-from" } else { "copy-from" };
+        let mut to = target(&copy.to).pair(verb, &copy.from.to_string()).optional("dc", datacenter);
+        if copy.overwrites {
+            to = to.key("overwrite");
+        }
         self.change(Method::Put, &to, Bytes::new()).await
     }
 
-    /// Like [`Self::kv_copy`], but also deletes the original keys. Not in Consul.
-    pub async fn kv_move(&self, from: &Key, to: &Key, datacenter: &str) -> Result<bool, Error> {
-        let to = target(to).pair("move-from", &from.to_string()).optional("dc", datacenter);
-        self.change(Method::Put, &to, Bytes::new()).await
+    /// Writes keys in one transaction. Returns the first refused write, in which case none is made.
+    /// A trial only looks for such a refusal: it ends with a condition that cannot be met.
+    pub async fn kv_set_all(
+        &self,
+        writes: &[KvWrite<'_>],
+        is_trial: bool,
+        datacenter: &str,
+    ) -> Result<Option<TxnError>, Error> {
+        let set = |KvWrite { key, value, flags, ttl }: &KvWrite<'_>| {
+            let value = Blob::new(value.to_vec());
+            let mut fields = json!({"Verb": "set", "Key": key, "Value": value, "Flags": flags});
+            if let Some(ttl) = ttl {
+                fields["TTL"] = ttl.as_str().into();
+            }
+            json!({"KV": fields})
+        };
+        let never = |last: &KvWrite<'_>| json!({"KV": {"Verb": "check-index", "Key": last.key, "Index": u64::MAX}});
+        let operations =
+            writes.iter().map(set).chain(writes.last().filter(|_| is_trial).map(never));
+        let path = Target::new("/v1/txn").optional("dc", datacenter).text();
+        let reply = self.send(Method::Put, &path, Json::from_iter(operations).to_string()).await?;
+        if reply.status != 409 {
+            return reply.ok().map(|_| None);
+        }
+        let Refusals { errors } = decode_response(&path, &reply)?.rows;
+        Ok(errors.into_iter().find(|error| error.op_index < writes.len()))
     }
 
     /// Reads a list in one response if possible, and otherwise in pages.

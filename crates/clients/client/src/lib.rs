@@ -42,7 +42,7 @@ pub use document::Document;
 pub use error::{AddressError, Error, os_error_text};
 pub use fence::Fence;
 pub use keyring::{KeyChange, KeyringPool};
-pub use kv::{Condition, KvPast, KvScan, PutOptions};
+pub use kv::{Condition, KvPast, KvScan, KvWrite, PutOptions};
 pub use lock::{Contender, LockError, LockOptions};
 pub use operator::{MigrationAction, PeerToRemove};
 pub use query::{QueryOptions, QueryResponse};

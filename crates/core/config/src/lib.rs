@@ -43,7 +43,7 @@ pub use host::{Host, Interface};
 pub use layer::{Format, Source};
 pub use lenient::closest;
 pub use lenient::parse_bool;
-pub use load::{Inputs, Loaded, MergedValues, load, services};
+pub use load::{Definitions, Inputs, Loaded, MergedValues, definitions, load};
 pub use migration::MigrationSource;
 pub use network::{InvalidNetwork, Network};
 pub use peering::Peering;

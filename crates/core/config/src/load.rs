@@ -127,17 +127,35 @@ pub fn load(inputs: &Inputs, host: &Host) -> Result<Loaded, Problems> {
     }
 }
 
-/// Returns the service definitions of files in the format of the HTTP API. Other settings are
-/// checked and ignored.
-pub fn services(files: &[Source]) -> Result<Vec<Value>, Problems> {
-    let mut found = Vec::new();
+/// Services and checks of configuration files, in the format of the HTTP API.
+#[derive(Debug, Default)]
+pub struct Definitions {
+    /// Service definitions.
+    pub services: Vec<Value>,
+    /// Checks outside the service definitions.
+    pub checks: Vec<Value>,
+    /// Warnings, also about the other settings, which only an agent can apply.
+    pub warnings: Vec<String>,
+}
+
+/// Returns the services and checks of files. Other settings are checked and named in the warnings.
+pub fn definitions(files: &[Source]) -> Result<Definitions, Problems> {
+    let mut found = Definitions::default();
     let mut problems = Vec::new();
-    for layer in files.iter().map(Layer::of_source) {
+    for (file, layer) in files.iter().map(|file| (file, Layer::of_source(file))) {
         problems.extend(layer.problems);
+        found.warnings.extend(layer.warnings);
+        let mut others = BTreeSet::new();
         for Entry { setting, value, .. } in layer.entries {
-            if let ("services", Value::Array(services)) = (setting.key, value) {
-                found.extend(services);
+            match (setting.key, value) {
+                ("services", Value::Array(services)) => found.services.extend(services),
+                ("checks", Value::Array(checks)) => found.checks.extend(checks),
+                (key, _) => others.extend([key]),
             }
+        }
+        if !others.is_empty() {
+            let keys = Vec::from_iter(others).join(", ");
+            found.warnings.push(format!("{}: only an agent applies {keys}", file.name));
         }
     }
     if problems.is_empty() { Ok(found) } else { Err(Problems(problems)) }

@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::ser::SerializeStruct;
 use serde::{Deserialize, Serialize, Serializer};
 
+use crate::field::is_default;
 use crate::{Blob, Key, SessionId, Timestamp};
 
 /// Key with its value. As in Consul, JSON omits the times, unless a request asks for `?times`.
@@ -197,19 +198,26 @@ impl KvPosition {
     }
 }
 
-/// Atomic copy of all keys with one prefix to another prefix.
+/// Atomic copy of a key and the keys in its folder.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct KvCopy {
-    /// Prefix to copy from.
+    /// Key or folder to copy.
     pub from: Key,
-    /// Replacement of the prefix.
+    /// New name of the key or folder.
     pub to: Key,
     /// Delete the original keys, which moves them.
     pub is_move: bool,
     /// Time of the change in whole milliseconds, set by the leader.
     #[serde(skip_serializing_if = "is_never")]
     pub time: Timestamp,
+    /// Replace keys that have other values, instead of failing.
+    #[serde(skip_serializing_if = "is_default")]
+    pub overwrites: bool,
+    /// Match whole path segments; set by the leader. In older log entries, which lack it, `from`
+    /// and `to` are plain prefixes, and existing keys are replaced.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_by_segment: bool,
 }
 
 /// Move of a tree of keys into itself.
@@ -221,13 +229,40 @@ pub struct MoveIntoItself {
 }
 
 impl KvCopy {
+    /// Returns the copy with the meaning that each request has.
+    #[must_use]
+    pub fn by_segment(&self) -> Self {
+        Self { is_by_segment: true, ..self.clone() }
+    }
+
+    /// Returns the prefix of the keys in the source folder, and its replacement: for a copy from
+    /// `app` to `shop`, `app/` and `shop/`.
+    #[must_use]
+    pub fn prefixes(&self) -> (Key, Key) {
+        let prefix = |name: &Key| {
+            if self.names_a_key(name) {
+                Key::new([name.as_bytes(), b"/"].concat())
+            } else {
+                name.clone()
+            }
+        };
+        (prefix(&self.from), prefix(&self.to))
+    }
+
+    /// Returns whether `from` or `to` also names a key outside its folder, as `app` does and `app/`
+    /// does not.
+    #[must_use]
+    pub fn names_a_key(&self, name: &Key) -> bool {
+        self.is_by_segment && !name.is_empty() && !name.ends_with(b"/")
+    }
+
     /// Checks the conditions that do not depend on the stored keys.
     ///
     /// # Errors
     /// Returns an error if a tree would be moved into itself.
     pub fn validate(&self) -> Result<(), MoveIntoItself> {
-        let Self { from, to, is_move, .. } = self;
-        if *is_move && to.starts_with(from) {
+        let (Self { from, to, is_move, .. }, (from_prefix, to_prefix)) = (self, self.prefixes());
+        if *is_move && to_prefix.starts_with(&from_prefix) {
             return Err(MoveIntoItself { from: from.clone(), to: to.clone() });
         }
         Ok(())

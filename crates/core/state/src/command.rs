@@ -371,6 +371,7 @@ impl Command {
             Self::PutConfigEntry(put) if put.entry.body.has_route_extensions() => {
                 Level::ROUTE_EXTENSIONS
             }
+            Self::KvCopy(copy) if copy.is_by_segment => Level::SEGMENT_COPIES,
             Self::Register(_)
             | Self::Deregister(_)
             | Self::KvChange(_)

@@ -11,7 +11,7 @@
 //! | 10 | the baseline, which every supported program has |
 //! | 11 and 12 | unused |
 //! | 13 | API gateways and their routes have settings that Consul does not have |
-//! | 14 | a session can be bound to its own critical check; a restore records the lineage of the state |
+//! | 14 | a session can be bound to its own critical check; a restore records the lineage of the state; a copy of keys matches whole path segments |
 //!
 //! A few commands have another effect at level 1: for example, revoked management tokens are not
 //! recorded yet. These rules must stay, because each log begins at level 1, and a replay must
@@ -48,6 +48,8 @@ impl Level {
     pub const OWN_SESSION_CHECKS: Self = Self(14);
     /// Level from which a restore records the states that the cluster has known.
     pub const LINEAGE: Self = Self(14);
+    /// Level from which a copy of keys matches whole path segments, and keeps existing values.
+    pub const SEGMENT_COPIES: Self = Self(14);
     /// Highest level of this program.
     pub const SUPPORTED: Self = Self::LINEAGE;
 

@@ -144,7 +144,8 @@ endpoints:
 - name: GET /v1/acl/explain
   added: true
   permission: none
-  about: Use this endpoint when a request is denied, or if a list is unexpectedly empty.
+  about: Use this endpoint when a request is denied, or if a list is unexpectedly empty. The
+    resource `key_prefix` asks about all keys that begin with the name.
   example: |
     $ curl 'localhost:8500/v1/acl/explain?resource=key&name=db/password&access=read' -H "X-Consul-Token: $web"
     {

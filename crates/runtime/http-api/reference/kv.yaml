@@ -15,6 +15,7 @@ added_parameters:
 - ttl
 - copy-from
 - move-from
+- overwrite
 - limit
 - after
 - depth

@@ -23,7 +23,18 @@ pub async fn get(call: &mut Call<'_>) -> HttpResult {
     let key = Key::new(call.path_suffix);
     let is_root = key.is_empty();
     if call.query.has("stream") {
-        refuse_conflicts(call, &[("locked", "stream")])?;
+        let others = [
+            "locked",
+            "keys",
+            "raw",
+            "history",
+            "at-index",
+            "limit",
+            "after",
+            "depth",
+            "separator",
+        ];
+        refuse_conflicts(call, &others.map(|other| (other, "stream")))?;
         return Box::pin(stream::keys(call, key)).await;
     }
     let past = ["history", "at-index"];
@@ -91,6 +102,11 @@ pub async fn put(call: &mut Call<'_>) -> HttpResult {
     if call.query.has("copy-from") || call.query.has("move-from") {
         return copy(call).await;
     }
+    if call.query.has("overwrite") {
+        return Err(Failure::bad_request(
+            "overwrite only applies to copy-from and move-from; cas=0 keeps an existing key",
+        ));
+    }
     let key = key(call)?;
     refuse_conflicts(call, &[("cas", "acquire"), ("cas", "release"), ("acquire", "release")])?;
     refuse_conflicts(call, &[("ttl", "acquire"), ("ttl", "release")])?;
@@ -132,8 +148,8 @@ pub async fn put(call: &mut Call<'_>) -> HttpResult {
     .await
 }
 
-/// Copies or moves all keys with a prefix (`?copy-from`, `?move-from`) to the prefix in the path,
-/// atomically.
+/// Copies or moves a key and the keys in its folder (`?copy-from`, `?move-from`) to the name in the
+/// path, atomically.
 async fn copy(call: &mut Call<'_>) -> HttpResult {
     let others = ["cas", "acquire", "release", "flags", "ttl"];
     let pairs: Vec<(&str, &str)> =
@@ -142,7 +158,8 @@ async fn copy(call: &mut Call<'_>) -> HttpResult {
     refuse_conflicts(call, &[("copy-from", "move-from")])?;
     let is_move = call.query.has("move-from");
     let from = Key::new(call.query.bytes(if is_move { "move-from" } else { "copy-from" }));
-    let copy = KvCopy { from, to: Key::new(call.path_suffix), is_move, ..KvCopy::default() };
+    let (to, overwrites) = (Key::new(call.path_suffix), call.query.has("overwrite"));
+    let copy = KvCopy { from, to, is_move, overwrites, ..KvCopy::default() };
     call.audit(|| [audit_log::of_key(if is_move { "move-from" } else { "copy-from" }, &copy.from)]);
     Ok(Reply::boolean(call.write_in(call.query.text("dc"), Write::KvCopy(copy)).await?))
 }

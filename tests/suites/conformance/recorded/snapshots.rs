@@ -178,7 +178,7 @@ fn a_restored_server_answers_like_consul_and_exports_what_it_got() {
         let (file, saved) = (format!("{name}.snap"), dir.path().join(name));
         let inspected = run(&server, &["snapshot", "inspect", &file]);
         assert!(!inspected.contains("would refuse"), "{inspected}");
-        run(&server, &["snapshot", "restore", &file]);
+        run(&server, &["snapshot", "restore", "-no-backup", &file]);
         match name {
             // It has no tokens, but the server adds the one in its configuration.
             "default-protocol" => eventually("the entry", TIMEOUT, || {

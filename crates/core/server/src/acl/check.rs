@@ -49,9 +49,14 @@ pub(super) fn kv(caller: &Caller, change: &KvChange) -> Result<(), RequestError>
 pub(super) fn kv_copy(caller: &Caller, copy: &KvCopy) -> Result<(), RequestError> {
     let of_copy = if caller.needs_key_list() { Level::List } else { Level::Read };
     let of_origin = if copy.is_move { Level::Write } else { of_copy };
-    for (tree, level) in [(&copy.from, of_origin), (&copy.to, Level::Write)] {
+    let copy = copy.by_segment();
+    let (from, to) = copy.prefixes();
+    for (name, tree, level) in [(&copy.from, &from, of_origin), (&copy.to, &to, Level::Write)] {
         if !caller.allows_prefix(Resource::Key, tree, level) {
             return Err(caller.lacks(Resource::Key, tree, level));
+        }
+        if copy.names_a_key(&copy.from) {
+            caller.require(Resource::Key, name, level)?;
         }
     }
     Ok(())

@@ -370,6 +370,8 @@ fn legacy(token: &AclToken) -> Json {
 }
 
 fn explain(caller: &Caller, resource: &str, name: &str, level: &str) -> Result<Json, RequestError> {
+    let is_prefix = resource == "key_prefix";
+    let resource = if is_prefix { Resource::Key.as_str() } else { resource };
     let wanted = Resource::ALL.into_iter().find(|known| {
         known.as_str() == resource || (resource == "intention" && *known == Resource::Intention)
     });
@@ -390,8 +392,17 @@ fn explain(caller: &Caller, resource: &str, name: &str, level: &str) -> Result<J
             )));
         }
     };
-    let (decision, policy) = caller.explain(wanted, name, level);
-    let minimal = (!decision.allowed).then(|| acl::minimal_rule(wanted, name, level));
+    let (mut decision, mut policy) = caller.explain(wanted, name, level);
+    let minimal = if is_prefix {
+        let is_allowed = caller.allows_prefix(wanted, name.as_bytes(), level);
+        if is_allowed != decision.allowed {
+            let rule = Some("the rules for the keys with this prefix".to_owned());
+            (decision, policy) = (acl::Decision { allowed: is_allowed, rule, policy: None }, None);
+        }
+        None
+    } else {
+        (!decision.allowed).then(|| acl::minimal_rule(wanted, name, level))
+    };
     show(&AclExplanation {
         allowed: decision.allowed,
         rule: decision.rule,

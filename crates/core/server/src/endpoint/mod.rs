@@ -536,9 +536,11 @@ pub fn prepare_write(
             Command::RegisterAll(registrations.iter().map(prepare).collect::<Result<_, _>>()?)
         }
         Write::KvCopy(copy) => {
-            copy.validate()
-                .map_err(|error| RequestError::new(ErrorKind::BadRequest, error.to_string()))?;
-            Command::KvCopy(KvCopy { time: context.time.whole_milliseconds(), ..copy.clone() })
+            let copy = KvCopy { time: context.time.whole_milliseconds(), ..copy.by_segment() };
+            if let Some(text) = view.copy_rejection(&copy) {
+                return Err(RequestError::new(ErrorKind::BadRequest, text));
+            }
+            Command::KvCopy(copy)
         }
         Write::Mesh(write) => mesh::prepare(view, write, context.time)?,
         Write::Txn(operations) => match txn::prepare(view, caller, operations, context) {

@@ -7,7 +7,7 @@ use model::{HeldLock, Key, KvChange, KvCopy, KvEntry, KvVerb, SessionId};
 
 use crate::limits::COPIED_KEYS_MAX;
 use crate::outcome::Outcome;
-use crate::tables::Draft;
+use crate::tables::{Draft, Tables};
 
 /// Applies a change of a key. Returns false if a compare-and-set operation did not match or another
 /// session holds the lock.
@@ -80,31 +80,95 @@ fn unlock(draft: &mut Draft, index: u64, change: KvChange) -> Outcome {
     Outcome::Bool(true)
 }
 
-/// Copies or moves the keys under a prefix. Returns false if there are none. Values, flags and
-/// expiration times are copied. Locks are not transferred, and the locks of moved keys are
+/// Keys that a copy reads, and their new names.
+pub(crate) struct CopyScope<'a> {
+    copy: &'a KvCopy,
+    from: Key,
+    to: Key,
+}
+
+impl<'a> CopyScope<'a> {
+    pub(crate) fn of(copy: &'a KvCopy) -> Self {
+        let (from, to) = copy.prefixes();
+        Self { copy, from, to }
+    }
+
+    /// Returns the key that has the name of the source, and then those in its folder.
+    pub(crate) fn originals<'t>(
+        &'t self,
+        tables: &'t Tables,
+    ) -> impl Iterator<Item = &'t Arc<KvEntry>> {
+        let name = &self.copy.from;
+        let single = tables.kv.get(name).filter(|_| self.copy.names_a_key(name));
+        single.into_iter().chain(tables.kv.prefix(&self.from))
+    }
+
+    /// Returns the new name of an original.
+    pub(crate) fn target(&self, key: &Key) -> Key {
+        match key.strip_prefix(self.from.as_bytes()) {
+            Some(rest) => Key::new([self.to.as_bytes(), rest].concat()),
+            None => self.copy.to.clone(),
+        }
+    }
+
+    /// Checks that the copy is possible, and that it only replaces values on request.
+    pub(crate) fn check(&self, tables: &Tables) -> Result<(), Rejection> {
+        let KvCopy { from, to, is_move, overwrites, is_by_segment, time: _ } = self.copy;
+        self.copy.validate().map_err(|error| Rejection::Invalid(error.to_string()))?;
+        if self.originals(tables).nth(COPIED_KEYS_MAX).is_some() {
+            return Err(Rejection::Conflict(format!(
+                "more than {COPIED_KEYS_MAX} keys start with \"{from}\": copy or move smaller subtrees"
+            )));
+        }
+        for entry in self.originals(tables) {
+            if entry.key == self.from && to.is_empty() {
+                return Err(Rejection::Invalid(format!(
+                    "the key \"{}\" would have no name",
+                    entry.key
+                )));
+            }
+            if !entry.key.starts_with(&self.from) && !self.copy.names_a_key(to) {
+                return Err(Rejection::Invalid(format!(
+                    "\"{from}\" is a key, but \"{to}\" is a folder: give the whole new name of the key"
+                )));
+            }
+            if *overwrites || !is_by_segment {
+                continue;
+            }
+            let Some(old) = tables.kv.get(&self.target(&entry.key)) else { continue };
+            let is_moved_away = *is_move && (old.key == *from || old.key.starts_with(&self.from));
+            let is_same = (&old.value, old.flags, old.expire_time)
+                == (&entry.value, entry.flags, entry.expire_time);
+            if !is_moved_away && !is_same {
+                return Err(Rejection::Conflict(format!(
+                    "the key \"{}\" exists with other contents, so nothing was changed: to replace \
+                     such keys, pass -overwrite, or ?overwrite over HTTP",
+                    old.key
+                )));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Copies or moves a key and the keys in its folder. Returns false if there are none. Values, flags
+/// and expiration times are copied. Locks are not transferred, and the locks of moved keys are
 /// released.
 pub(crate) fn apply_copy(draft: &mut Draft, index: u64, copy: &KvCopy) -> Result<bool, Rejection> {
-    let KvCopy { from, to, is_move, time } = copy;
-    copy.validate().map_err(|error| Rejection::Invalid(error.to_string()))?;
-    let originals: Vec<Arc<KvEntry>> =
-        draft.tables.kv.prefix(from).take(COPIED_KEYS_MAX + 1).map(Arc::clone).collect();
-    if originals.len() > COPIED_KEYS_MAX {
-        return Err(Rejection::Conflict(format!(
-            "more than {COPIED_KEYS_MAX} keys start with \"{from}\": copy or move smaller subtrees"
-        )));
-    }
-    if originals.iter().any(|entry| entry.key.len() == from.len() && to.is_empty()) {
-        return Err(Rejection::Invalid(format!("the key \"{from}\" would have no name")));
-    }
-    draft.set_time(*time);
-    if *is_move {
-        draft.delete_keys(index, from);
+    let (scope, time) = (CopyScope::of(copy), copy.time);
+    scope.check(&draft.tables)?;
+    let originals = Vec::from_iter(scope.originals(&draft.tables).map(Arc::clone));
+    draft.set_time(time);
+    if copy.is_move {
+        if copy.names_a_key(&copy.from) {
+            draft.delete_key(index, &copy.from);
+        }
+        draft.delete_keys(index, &scope.from);
     }
     for entry in &originals {
-        let key = Key::new([to.as_bytes(), &entry.key[from.len()..]].concat());
+        let key = scope.target(&entry.key);
         let value = entry.value.clone();
         let flags = entry.flags;
-        let time = *time;
         let copied =
             draft.written(index, KvChange { key, value, flags, time, ..KvChange::default() });
         draft.put_entry(index, KvEntry { expire_time: entry.expire_time, ..copied });

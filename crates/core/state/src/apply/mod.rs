@@ -4,7 +4,7 @@
 mod acl;
 mod catalog;
 mod coordinate;
-mod kv;
+pub(crate) mod kv;
 mod prepared_query;
 mod restore;
 mod session;

@@ -13,6 +13,7 @@ use super::catalog::Catalog;
 use super::deletions::Deletions;
 use super::total::{Cost, Excess, Need};
 use crate::acl_command::AclCommand;
+use crate::apply::kv::CopyScope;
 use crate::command::Command;
 use crate::key::key;
 use crate::level::Level;
@@ -303,13 +304,13 @@ impl Cost {
 
     fn copy(&mut self, tables: &Tables, copy: &KvCopy) -> Result<(), Excess> {
         // A command with more keys changes nothing.
-        for entry in tables.kv.prefix(&copy.from).take(COPIED_KEYS_MAX) {
-            let rest = &entry.key[copy.from.len()..];
-            let length = copy.to.len() + rest.len();
+        let scope = CopyScope::of(copy);
+        for entry in scope.originals(tables).take(COPIED_KEYS_MAX) {
+            let target = scope.target(&entry.key);
+            let length = target.len();
             KEY.check("a new key", length)?;
             let size =
                 |key, value| size::of_key(key, value, entry.expire_time != Timestamp::default());
-            let target = [copy.to.as_bytes(), rest].concat();
             let (team, new) = (team_of_key(&target), size(length, entry.value.0.len()));
             if copy.is_move {
                 let old = if team == entry.team() { entry.size() } else { 0 };
@@ -324,7 +325,10 @@ impl Cost {
             }
         }
         // Unlike a deletion, a move can be repeated, and leaves a tombstone each time.
-        self.put(if copy.is_move { size::of_tombstone(copy.from.len()) } else { 0 }, 0, None)
+        let folder = size::of_tombstone(copy.prefixes().0.len());
+        let key =
+            if copy.names_a_key(&copy.from) { size::of_tombstone(copy.from.len()) } else { 0 };
+        self.put(if copy.is_move { folder + key } else { 0 }, 0, None)
     }
 
     fn intention(&mut self, tables: &Tables, intention: &Intention) -> Result<(), Excess> {

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use model::{KvVerb, TxnOp, TxnRead};
+use model::{KvCopy, KvVerb, TxnOp, TxnRead};
 
 use super::View;
+use crate::apply::kv::CopyScope;
 use crate::size::{Ledger, of_key};
 use crate::{Command, Cost, Excess, Quota, QuotaExceeded, TeamUse};
 
@@ -57,6 +58,12 @@ impl View {
     /// Returns an error if its trees overlap too often.
     pub fn check_trees(&self, reads: &[TxnRead]) -> Result<(), Excess> {
         Cost::check_trees(&self.tables, reads.iter())
+    }
+
+    /// Returns the reason why a copy of keys would be rejected in this state, if any.
+    #[must_use]
+    pub fn copy_rejection(&self, copy: &KvCopy) -> Option<String> {
+        CopyScope::of(copy).check(&self.tables).err().map(|rejection| rejection.to_string())
     }
 
     /// Checks that this state has space for keys from another datacenter. The limits for new names

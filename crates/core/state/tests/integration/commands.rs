@@ -311,12 +311,8 @@ fn first_samples() -> Vec<(&'static str, Command)> {
         time: Timestamp(1 << 60),
         ..KvChange::default()
     };
-    let copy = KvCopy {
-        from: Key::from("a/"),
-        to: Key::from("b/"),
-        is_move: true,
-        time: Timestamp::default(),
-    };
+    let copy =
+        KvCopy { from: Key::from("a/"), to: Key::from("b/"), is_move: true, ..KvCopy::default() };
     let deregistration = Deregistration {
         node: "n1".into(),
         service_id: "web-1".into(),
@@ -379,6 +375,7 @@ fn first_samples() -> Vec<(&'static str, Command)> {
         ("restore_abort", Command::Restore(RestoreChange { id: 7, step: RestoreStep::Abort })),
         ("kv_expiring", Command::KvChange(expiring)),
         ("kv_copy", Command::KvCopy(copy.clone())),
+        ("kv_copy_by_segment", Command::KvCopy(KvCopy { overwrites: true, ..copy.by_segment() })),
         ("kv_copy_dated", Command::KvCopy(KvCopy { time: Timestamp(1 << 60), ..copy })),
         (
             "acl_put_binding_rule",

@@ -107,7 +107,13 @@ fn copies_keep_the_expiration_time_and_get_a_new_creation_time() {
     let mut story = Scenario(Store::new());
     story.put(1, "a/k", 10);
     story.put(2, "b/k", 0);
-    let copy = |is_move, time| KvCopy { from: "a/".into(), to: "b/".into(), is_move, time };
+    let copy = |is_move, time| KvCopy {
+        from: "a/".into(),
+        to: "b/".into(),
+        is_move,
+        time,
+        ..KvCopy::default()
+    };
     story.apply(3, &Command::KvCopy(copy(false, at(3))));
     assert_eq!((story.times("a/k"), story.times("b/k")), ([1, 1, 11], [2, 3, 11]));
     story.apply(4, &Command::KvCopy(copy(true, at(4))));

@@ -98,8 +98,13 @@ fn every_way_to_change_a_key_is_in_its_history() {
     assert_eq!(story.versions("k"), "7: 6:6 5: 4:4 2:2");
     let operations = ["8a", "8b"].map(|value| TxnOp::Kv(change(KvVerb::Set, "k", value, 1)));
     story.apply(&Command::Txn(operations.to_vec()));
-    let copy =
-        KvCopy { from: Key::from("k"), to: Key::from("moved"), is_move: true, time: Timestamp(9) };
+    let copy = KvCopy {
+        from: Key::from("k"),
+        to: Key::from("moved"),
+        is_move: true,
+        time: Timestamp(9),
+        ..KvCopy::default()
+    };
     story.apply(&Command::KvCopy(copy));
     assert_eq!(story.versions("k"), "9: 8:8b 7: 6:6 5: 4:4 2:2");
     assert_eq!(story.versions("moved"), "9:8b");

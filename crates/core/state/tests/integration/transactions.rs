@@ -123,6 +123,42 @@ fn a_node_its_service_and_its_check_are_registered_together() {
 }
 
 #[test]
+fn copies_match_whole_segments_and_replace_values_only_on_request() {
+    const BEFORE: &str = "a=1 a/a/x=2 a/x=3 ab/x=4 b/x=5 c/x=3";
+    for (from, to, is_move, overwrites, wanted) in [
+        ("a", "d", true, false, Ok("ab/x=4 b/x=5 c/x=3 d=1 d/a/x=2 d/x=3")),
+        ("a/", "d", true, false, Ok("a=1 ab/x=4 b/x=5 c/x=3 d/a/x=2 d/x=3")),
+        ("b", "bb/", true, false, Ok("a=1 a/a/x=2 a/x=3 ab/x=4 bb/x=5 c/x=3")),
+        ("a/x", "c/x", true, false, Ok("a=1 a/a/x=2 ab/x=4 b/x=5 c/x=3")),
+        ("b", "c", true, true, Ok("a=1 a/a/x=2 a/x=3 ab/x=4 c/x=5")),
+        // The key a/x is replaced, but has moved itself.
+        ("a/", "", true, false, Ok("a=1 a/x=2 ab/x=4 b/x=5 c/x=3 x=3")),
+        ("a", "b", true, false, Err("\"b/x\" exists")),
+        ("a", "b", false, false, Err("\"b/x\" exists")),
+        ("a/", "", false, false, Err("\"a/x\" exists")),
+        ("a/x", "d/", true, false, Err("is a folder")),
+        ("a/", "a", true, true, Err("a part of it")),
+    ] {
+        let mut store = Store::new();
+        let pairs = BEFORE.split(' ').filter_map(|pair| pair.split_once('='));
+        apply(&mut store, 1, pairs.map(|(name, value)| key(KvVerb::Set, name, value, 0)).collect());
+        let copy =
+            KvCopy { from: from.into(), to: to.into(), is_move, overwrites, ..KvCopy::default() };
+        let outcome = store.apply(2, &Command::KvCopy(copy.by_segment()).encode());
+        store.publish();
+        let (view, all) = (store.reader().view(), Key::default());
+        let keys =
+            view.kv_under(&all).map(|it| format!("{}={}", it.key, it.value.0.escape_ascii()));
+        assert_eq!(Vec::from_iter(keys).join(" "), wanted.unwrap_or(BEFORE), "{from} {to}");
+        match (outcome, wanted) {
+            (Outcome::Bool(true), Ok(_)) => {}
+            (Outcome::Error(text), Err(part)) if text.contains(part) => {}
+            other => panic!("{from} {to}: {other:?}"),
+        }
+    }
+}
+
+#[test]
 fn trees_are_copied_and_moved_as_one_change() {
     let mut store = Store::new();
     apply(

@@ -99,7 +99,8 @@ pub fn pod(
         ));
     }
     if let Some(file) = &task.restore {
-        let mut words = vec!["restore".to_owned()];
+        // The container before this one saves the current state, unless the resource opts out.
+        let mut words = vec!["restore".to_owned(), "-no-backup".to_owned()];
         words.extend(location_flags(&task.store, true));
         words.push(match &task.store.volume {
             Some(volume) => format!("{}/{file}", dir(volume)),
@@ -305,6 +306,7 @@ mod tests {
         assert_eq!((&first["name"], &then["name"]), (&json!(SAVE), &json!(RESTORE)));
         let words = then["command"].as_array().expect("words");
         assert_eq!(words.last(), Some(&json!("consul-1.snap")));
+        assert!(words.contains(&json!("-no-backup")), "the first container has saved the state");
         assert!(words.contains(&json!("-aws-s3-endpoint=https://s3.test")));
         assert!(
             !words.contains(&json!("-aws-s3-server-side-encryption")),
