@@ -127,7 +127,7 @@ const EXCHANGES: &[(&str, &str, &str, u16, &str)] = &[
     (
         "PUT",
         "check/register",
-        r#"{"Name":"c","TTL":true}"#,
+        r#"{"Name":"c","TTL":0}"#,
         400,
         "Invalid check: TTL must be > 0 for TTL checks",
     ),
