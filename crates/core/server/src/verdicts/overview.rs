@@ -31,6 +31,8 @@ pub struct Overview<'a> {
     failing_services: Vec<FailingService<'a>>,
     /// Up to eight critical nodes, sorted by their number of instances, the highest first.
     failing_nodes: Vec<FailingNode<'a>>,
+    /// Up to eight nodes in maintenance mode, in the same order.
+    nodes_in_maintenance: Vec<FailingNode<'a>>,
 }
 
 /// Service that is down, degraded or outdated.
@@ -71,7 +73,7 @@ struct FailingCheck<'a> {
     check_id: &'a str,
     /// First 200 bytes of the name of the check.
     name: &'a str,
-    /// First 200 bytes of the output of the check.
+    /// First 200 bytes of the output of the check, or of the reason for maintenance.
     output: &'a str,
 }
 
@@ -87,7 +89,10 @@ fn failing<'a>(checks: impl Iterator<Item = (&'a str, &'a HealthCheck)>) -> Vec<
             service_name: &check.service_name,
             check_id: &check.check_id,
             name: truncate(&check.name),
-            output: truncate(&check.output),
+            output: truncate(match of_check(check) {
+                Health::Maintenance => &check.notes,
+                _ => &check.output,
+            }),
         })
         .collect()
 }
@@ -125,19 +130,23 @@ pub(crate) fn of<'a>(health: &HealthEvaluator<'a>) -> Overview<'a> {
 
     let mut nodes: Vec<_> = view.nodes().filter_map(|it| health.node(it)).collect();
     let node_counts = count(nodes.iter().map(|node| node.health));
-    nodes.retain(|node| node.health == Health::Critical);
+    nodes.retain(|node| matches!(node.health, Health::Critical | Health::Maintenance));
     nodes.sort_by_key(|node| Reverse(node.instances));
-    let failing_nodes = nodes.into_iter().take(LISTED_MAX).map(|node| {
-        let name: &'a str = &node.node.node;
-        let own = view.checks_on(name).filter(|check| check.service_id.is_empty());
-        let checks = failing(own.map(|check| ("", &**check)));
-        FailingNode { name, instances: node.instances, checks }
-    });
+    let nodes_with = |wanted: Health| -> Vec<FailingNode<'a>> {
+        let listed = nodes.iter().filter(|node| node.health == wanted).take(LISTED_MAX);
+        Vec::from_iter(listed.map(|node| {
+            let name: &'a str = &node.node.node;
+            let own = view.checks_on(name).filter(|check| check.service_id.is_empty());
+            let checks = failing(own.map(|check| ("", &**check)));
+            FailingNode { name, instances: node.instances, checks }
+        }))
+    };
 
     Overview {
         services: service_counts,
         nodes: node_counts,
         failing_services: failing_services.collect(),
-        failing_nodes: failing_nodes.collect(),
+        failing_nodes: nodes_with(Health::Critical),
+        nodes_in_maintenance: nodes_with(Health::Maintenance),
     }
 }

@@ -1,31 +1,36 @@
-//! Search for services, nodes and keys by name. It runs on a server, so that a browser does not
-//! have to download all names. Permissions are checked first: the duration of a search must not
+//! Search for services, instances, nodes and keys. It runs on a server, so that a browser does not
+//! have to download the catalog. Permissions are checked first: the duration of a search must not
 //! depend on whether a hidden name matches.
 
 use std::borrow::Cow;
 
 use acl::{Level, Resource};
-use model::Key;
+use model::{Key, TextMap, same_name};
 use schemars::JsonSchema;
 use serde::Serialize;
-use state::View;
+use state::{Instance, View};
 use verdict::Health;
 
 use super::health::HealthEvaluator;
+use super::instances::of_instance;
 use crate::acl::Caller;
+use crate::acl::visibility::can_read_instance;
 
 /// Maximum number of matches of each kind in a result.
 const MATCHES_MAX: usize = 6;
 /// Maximum number of words in a search; further words are ignored.
 const WORDS_MAX: usize = 8;
 
-/// Objects whose names contain all words of a search.
+/// Objects that contain all words of a search.
 #[derive(Debug, Default, Serialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct SearchResult<'a> {
-    /// Local and imported services.
+    /// Local and imported services, by name and tags.
     services: SearchMatches<'a>,
-    /// Nodes, which also match by their address.
+    /// Local instances, by ID, addresses, tags and metadata values. Further words can name their
+    /// service or node.
+    instances: SearchMatches<'a>,
+    /// Nodes, by name, ID, addresses and metadata values.
     nodes: SearchMatches<'a>,
     /// Keys that the token can list.
     keys: SearchMatches<'a>,
@@ -37,29 +42,107 @@ pub struct SearchResult<'a> {
 struct SearchMatches<'a> {
     /// Number of all matches.
     total: usize,
-    /// Up to six matches with the shortest names, so an exact match is the first.
+    /// Up to six matches. Matches by name come first, and shorter texts before longer ones.
     best: Vec<SearchMatch<'a>>,
 }
 
-/// Service, node or key that matches a search.
-#[derive(Debug, Serialize, JsonSchema)]
+/// Service, instance, node or key that matches a search.
+#[derive(Debug, Default, Serialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 struct SearchMatch<'a> {
-    /// Name of the object.
+    /// Name of the object, or ID of an instance.
     name: Cow<'a, str>,
     /// Peering from which a service is imported; otherwise empty.
     peer: Cow<'a, str>,
-    /// Health of a service or node; `none` for a key.
+    /// Service of an instance; otherwise empty.
+    service: &'a str,
+    /// Node of an instance; otherwise empty.
+    node: &'a str,
+    /// Tag, address, node ID or metadata value that matches; empty for a match by name.
+    matched: String,
+    /// Health of a service or node, or of the checks of an instance; `none` for a key.
     health: Health,
 }
 
 impl<'a> SearchMatches<'a> {
-    fn add(&mut self, name: Cow<'a, str>, peer: Cow<'a, str>, health: Health) {
+    fn add(&mut self, found: SearchMatch<'a>) {
         self.total += 1;
-        let rank = self.best.partition_point(|other| other.name.len() <= name.len());
-        self.best.insert(rank, SearchMatch { name, peer, health });
+        let rank = self.best.partition_point(|other| other.rank() <= found.rank());
+        self.best.insert(rank, found);
         self.best.truncate(MATCHES_MAX);
     }
+}
+
+impl SearchMatch<'_> {
+    /// Orders matches by name first, and then by the length of the matching text. A search for
+    /// `v1` thus lists the tag `v1` before `v10`.
+    fn rank(&self) -> (usize, usize) {
+        (self.matched.len(), self.name.len())
+    }
+}
+
+/// Lowercase words of a search.
+#[derive(Clone)]
+struct Words<'a>(Vec<&'a str>);
+
+impl Words<'_> {
+    /// Removes the words that `text` contains. Returns true if there were any.
+    fn remove_in(&mut self, text: &str) -> bool {
+        let (count, text) = (self.0.len(), text.to_lowercase());
+        self.0.retain(|word| !text.contains(word));
+        self.0.len() < count
+    }
+
+    /// Returns `None` unless each word is in one of the `names` or `details`. Otherwise, returns
+    /// the first detail that was needed, or an empty text if the names suffice.
+    fn find<'d>(
+        &self,
+        names: &[&str],
+        details: impl IntoIterator<Item = &'d str>,
+    ) -> Option<&'d str> {
+        let mut missing = self.clone();
+        for name in names {
+            missing.remove_in(name);
+        }
+        let mut matched = None;
+        for detail in details {
+            if missing.remove_in(detail) {
+                matched.get_or_insert(detail);
+            }
+        }
+        missing.0.is_empty().then(|| matched.unwrap_or_default())
+    }
+}
+
+fn values(map: Option<&TextMap>) -> impl Iterator<Item = &str> {
+    map.into_iter().flat_map(|map| map.values()).map(String::as_str)
+}
+
+/// Matches an instance by its own data. The names of its service and node only narrow a search,
+/// because those have their own matches.
+fn match_instance<'a>(words: &Words<'_>, instance: &'a Instance) -> Option<SearchMatch<'a>> {
+    let (node, service) = (&instance.node, &instance.service);
+    let host: &str = if service.address.is_empty() { &node.address } else { &service.address };
+    let port = service.port;
+    let address =
+        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+    let tagged = service.tagged_addresses.values();
+    let details = [&*service.id, &address]
+        .into_iter()
+        .chain(service.tags.iter().map(String::as_str))
+        .chain(values(service.meta.as_ref()))
+        .chain(tagged.map(|it| &*it.address));
+    let matched = words.find(&[&service.service, &node.node], details)?;
+    // An ID such as `web-node1` can consist of the other names.
+    let is_id = words.0 == [service.id.to_lowercase()] && !same_name(&service.id, &service.service);
+    (is_id || !matched.is_empty()).then(|| SearchMatch {
+        name: Cow::Borrowed(&service.id),
+        service: &service.service,
+        node: &node.node,
+        matched: if matched == &*service.id { "" } else { matched }.to_owned(),
+        health: of_instance(instance),
+        ..SearchMatch::default()
+    })
 }
 
 /// Returns the objects that the caller can read and that match `text`, ignoring case.
@@ -69,29 +152,44 @@ pub(crate) fn find<'a>(
     health: &HealthEvaluator<'a>,
     text: &str,
 ) -> SearchResult<'a> {
-    let words: Vec<_> = text.split_whitespace().take(WORDS_MAX).map(str::to_lowercase).collect();
-    let is_match = |name: &str| {
-        let name = name.to_lowercase();
-        words.iter().all(|word| name.contains(word.as_str()))
-    };
+    let text = text.to_lowercase();
+    let words = Words(text.split_whitespace().take(WORDS_MAX).collect());
     let mut result = SearchResult::default();
     for service in health.services() {
-        if is_match(&service.name) {
-            result.services.add(Cow::Owned(service.name), service.peer, service.health);
+        let tags = service.tags.iter().map(|tag| &**tag);
+        if let Some(matched) = words.find(&[&service.name], tags).map(str::to_owned) {
+            let (name, peer, health) = (Cow::Owned(service.name), service.peer, service.health);
+            result.services.add(SearchMatch {
+                name,
+                peer,
+                matched,
+                health,
+                ..SearchMatch::default()
+            });
+        }
+    }
+    for instance in view.instances().filter(|it| can_read_instance(caller, it)) {
+        if let Some(found) = match_instance(&words, instance) {
+            result.instances.add(found);
         }
     }
     for found in view.nodes().filter_map(|node| health.node(node)) {
-        let name: &'a str = &found.node.node;
-        if is_match(name) || is_match(&found.node.address) {
-            result.nodes.add(Cow::Borrowed(name), Cow::default(), found.health);
+        let (node, health) = (found.node, found.health);
+        let details = [&*node.address, &*node.id]
+            .into_iter()
+            .chain(values(node.tagged_addresses.as_ref()))
+            .chain(values(node.meta.as_ref()));
+        if let Some(matched) = words.find(&[&node.node], details).map(str::to_owned) {
+            let name = Cow::Borrowed(&*node.node);
+            result.nodes.add(SearchMatch { name, matched, health, ..SearchMatch::default() });
         }
     }
     let level = if caller.needs_key_list() { Level::List } else { Level::Read };
     let root = Key::default();
     for entry in view.kv_under(&root).filter(|it| caller.allows(Resource::Key, &it.key, level)) {
         let name = String::from_utf8_lossy(&entry.key);
-        if is_match(&name) {
-            result.keys.add(name, Cow::default(), Health::None);
+        if words.find(&[&name], []).is_some() {
+            result.keys.add(SearchMatch { name, ..SearchMatch::default() });
         }
     }
     result

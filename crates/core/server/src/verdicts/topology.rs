@@ -1,6 +1,6 @@
 //! Callers and upstreams of a service, from proxies, gateways, routes and intentions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use acl::{Level, Resource};
 use model::{EntryKind, IntentionAction, ServiceKind, WILDCARD, same_name};
@@ -46,6 +46,9 @@ pub struct Connection {
     /// Empty for this cluster.
     peer: String,
     origin: ConnectionOrigin,
+    /// Service that a caller addresses, and whose routes or failover lead here; empty if the
+    /// caller addresses this service itself.
+    via: String,
     /// `null` if the service is remote, or the token can read no instance of it.
     health: Option<Health>,
     /// `null` for routes, failover and terminating gateways, which forward the traffic of others.
@@ -72,15 +75,24 @@ struct Connections(BTreeMap<[String; 3], Connection>);
 
 impl Connections {
     fn add(&mut self, name: &str, datacenter: &str, peer: &str, origin: ConnectionOrigin) {
-        if name == WILDCARD {
+        self.add_via([name, datacenter, peer], origin, "");
+    }
+
+    /// Adds a connection by name, datacenter and peer. The most specific origin stays, and among
+    /// equal ones the connection without a detour.
+    fn add_via(&mut self, key: [&str; 3], origin: ConnectionOrigin, via: &str) {
+        if key[0] == WILDCARD {
             return;
         }
-        let key = [name, datacenter, peer];
         let known = self.0.entry(key.map(str::to_lowercase)).or_insert_with(|| {
             let [name, datacenter, peer] = key.map(str::to_owned);
-            Connection { name, datacenter, peer, origin, health: None, verdict: None }
+            let via = via.to_owned();
+            Connection { name, datacenter, peer, origin, via, health: None, verdict: None }
         });
-        known.origin = known.origin.min(origin);
+        if (origin, via) < (known.origin, known.via.as_str()) {
+            known.origin = origin;
+            via.clone_into(&mut known.via);
+        }
     }
 
     fn omitted(&self) -> usize {
@@ -93,6 +105,8 @@ struct Builder<'a> {
     evaluator: Evaluator<'a>,
     callers: Connections,
     upstreams: Connections,
+    /// Services whose routes or failover lead to this service, by their lowercase names.
+    entrances: BTreeMap<String, String>,
 }
 
 /// Returns the topology of a service that the caller can read.
@@ -101,8 +115,9 @@ pub(crate) fn of<'a>(
     health: &HealthEvaluator<'_>,
     service: &'a str,
 ) -> Result<Topology, RequestError> {
-    let (callers, upstreams) = Default::default();
-    let mut builder = Builder { service, evaluator, callers, upstreams };
+    let (callers, upstreams, entrances) = Default::default();
+    let mut builder = Builder { service, evaluator, callers, upstreams, entrances };
+    builder.add_entrances()?;
     builder.add_proxies();
     builder.add_gateways()?;
     builder.add_routes()?;
@@ -114,6 +129,35 @@ impl Builder<'_> {
     /// Returns the name of a datacenter, or an empty one for this datacenter.
     fn remote<'d>(&self, datacenter: &'d str) -> &'d str {
         if datacenter == self.evaluator.datacenter { "" } else { datacenter }
+    }
+
+    /// Adds the services whose config entries send calls here, such as the splitter of a canary.
+    fn add_entrances(&mut self) -> Result<(), RequestError> {
+        use ConnectionOrigin::{Failover, Route};
+        use EntryKind::{ServiceResolver, ServiceRouter, ServiceSplitter};
+        let view = self.evaluator.view;
+        let kinds = [ServiceRouter, ServiceSplitter, ServiceResolver];
+        let entries = kinds.into_iter().flat_map(|kind| view.config_entries_of(kind));
+        let names: BTreeSet<&str> = entries.map(|entry| &*entry.name).collect();
+        for name in names.into_iter().filter(|name| !same_name(name, self.service)) {
+            for to in self.evaluator.targets(name)? {
+                let is_local = self.remote(&to.datacenter).is_empty() && to.peer.is_empty();
+                if is_local && same_name(&to.service, self.service) {
+                    self.callers.add(name, "", "", if to.is_failover { Failover } else { Route });
+                    self.entrances.insert(name.to_lowercase(), name.to_owned());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds a local caller of `destination`, if its calls can arrive at this service.
+    fn add_caller(&mut self, source: &str, destination: &str, origin: ConnectionOrigin) {
+        if same_name(destination, self.service) {
+            self.callers.add(source, "", "", origin);
+        } else if let Some(via) = self.entrances.get(&destination.to_lowercase()) {
+            self.callers.add_via([source, "", ""], origin, via);
+        }
     }
 
     fn add_proxies(&mut self) {
@@ -130,9 +174,8 @@ impl Builder<'_> {
                 let datacenter = self.remote(&to.datacenter);
                 if is_own {
                     self.upstreams.add(name, datacenter, peer, ConnectionOrigin::Upstream);
-                } else if same_name(name, self.service) && datacenter.is_empty() && peer.is_empty()
-                {
-                    self.callers.add(source, "", "", ConnectionOrigin::Upstream);
+                } else if datacenter.is_empty() && peer.is_empty() {
+                    self.add_caller(source, name, ConnectionOrigin::Upstream);
                 }
             }
         }
@@ -148,6 +191,12 @@ impl Builder<'_> {
             let gateways = view.gateways_to(kind, self.service);
             for gateway in gateways.iter().filter(|it| can_read_service(caller, it)) {
                 self.callers.add(gateway, "", "", origin);
+            }
+        }
+        for via in self.entrances.values() {
+            let gateways = view.gateways_to(EntryKind::IngressGateway, via);
+            for gateway in gateways.iter().filter(|it| can_read_service(caller, it)) {
+                self.callers.add_via([gateway, "", ""], IngressGateway, via);
             }
         }
         let links = view.gateway_links(self.service)?;
@@ -184,6 +233,10 @@ impl Builder<'_> {
                     self.callers.add(&source.name, "", &source.peer, ConnectionOrigin::Intention);
                 } else if same_name(&source.name, self.service) && source.peer.is_empty() {
                     self.upstreams.add(&entry.name, "", "", ConnectionOrigin::Intention);
+                } else if source.peer.is_empty()
+                    && caller.allows(Resource::Intention, &*entry.name, Level::Read)
+                {
+                    self.add_caller(&source.name, &entry.name, ConnectionOrigin::Intention);
                 }
             }
         }
@@ -191,12 +244,12 @@ impl Builder<'_> {
 
     fn finish(self, health: &HealthEvaluator<'_>) -> Result<Topology, RequestError> {
         use ConnectionOrigin::{Failover, Route, TerminatingGateway};
-        let Self { service, mut evaluator, callers, upstreams } = self;
+        let Self { service, mut evaluator, callers, upstreams, .. } = self;
         let health_of = |name: &str| health.service(name).map(|it| it.health);
         let omitted = callers.omitted() + upstreams.omitted();
         let mut evaluate = |connections: Connections, is_inbound: bool| {
             let mut all: Vec<_> = connections.0.into_values().take(CONNECTIONS_MAX).collect();
-            for Connection { name, datacenter, peer, origin, health, verdict } in &mut all {
+            for Connection { name, datacenter, peer, origin, via, health, verdict } in &mut all {
                 if datacenter.is_empty() && peer.is_empty() {
                     *health = health_of(name);
                 }
@@ -204,8 +257,8 @@ impl Builder<'_> {
                     continue;
                 }
                 *verdict = Some(match (is_inbound, peer.is_empty()) {
-                    (true, true) => evaluator.routed(name, service)?,
-                    (true, false) => evaluator.direct(name, peer, service)?,
+                    (true, true) if via.is_empty() => evaluator.routed(name, service)?,
+                    (true, _) => evaluator.direct(name, peer, service)?,
                     (false, true) => evaluator.routed(service, name)?,
                     (false, false) => AccessVerdict::UNKNOWN,
                 });
