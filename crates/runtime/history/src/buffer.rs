@@ -3,15 +3,18 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::BuildHasher as _;
+use std::ops::Range;
 
 use model::Timestamp;
-use model::history::{ChangeKind, HistoryEntry, ObjectKind};
+use model::history::{ChangeKind, HistoryEntry, ObjectKind, to_seconds};
 use serde::{Deserialize, Serialize};
 use state::Step;
 
 use crate::describe;
 use crate::gaps::{Gap, Gaps, Reason};
-use crate::limits::{BUFFER_BYTES_MAX, BUFFERED_REPEATS_MAX, KIND_RATE, PARTITION_RATE, Rate};
+use crate::limits::{
+    BUFFER_BYTES_MAX, BUFFERED_REPEATS_MAX, KIND_RATE, OUTAGE_MIN, PARTITION_RATE, Rate,
+};
 use crate::record::Encoded;
 use crate::topic::Partition;
 
@@ -80,6 +83,8 @@ pub struct Buffer {
     is_started: bool,
     batch: Batch,
     bytes: usize,
+    /// Latest period without a write that lasted at least [`OUTAGE_MIN`].
+    last_pause: Option<Range<Timestamp>>,
     repeats: HashMap<u64, Repeats>,
     kinds: BTreeMap<ObjectKind, Bucket>,
     /// Each kind of change has a bucket, so that a flood of updates cannot hide a deletion.
@@ -103,12 +108,26 @@ impl Buffer {
 
     /// Records a step of the store. Returns true once if the buffer should be written early.
     pub fn record(&mut self, step: &Step<'_>) -> bool {
+        let last_write = self.batch.position.time;
         if !self.is_started || !self.advance(step) {
             return false;
         }
         let Some(origin) = &step.origin else { return false };
         let before = self.bytes;
-        describe::entries(step.index, origin, step.effects).for_each(|entry| self.push(entry));
+        if last_write.0 > 0 && origin.time >= last_write.plus(OUTAGE_MIN) {
+            self.last_pause = Some(last_write..origin.time);
+        }
+        for mut entry in describe::entries(step.index, origin, step.effects) {
+            // No server records the loss of a leader, but it shows as a pause in the writes. The
+            // writes that waited can come just before the election. The web UI reads this text.
+            if entry.kind == ObjectKind::Leader
+                && let Some(pause) = self.last_pause.take()
+                && entry.time < pause.end.plus(OUTAGE_MIN)
+            {
+                entry.detail = format!("no write since {}", to_seconds(pause.start));
+            }
+            self.push(entry);
+        }
         (before..self.bytes).contains(&(BUFFER_BYTES_MAX / 8))
     }
 

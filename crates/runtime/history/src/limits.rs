@@ -76,6 +76,8 @@ pub const PARTITION_RATE: Rate = Rate { sustained: 5, burst: 100 };
 pub const GAPS_MAX: usize = 128;
 /// Distance up to which gaps with the same reason are merged.
 pub const GAP_MERGE_DISTANCE: Duration = Duration::from_secs(60);
+/// Shortest time without a write that the entry of the following election mentions.
+pub const OUTAGE_MIN: Duration = Duration::from_secs(5);
 
 /// Maximum number of blocks that a query examines for one page.
 pub const SCANNED_BLOCKS_MAX: usize = 512;
