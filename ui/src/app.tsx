@@ -1,14 +1,15 @@
 // The layout: navigation, datacenter, token and theme.
 
-import { useEffect, useRef, useState } from "preact/hooks";
+import { useEffect, useErrorBoundary, useRef, useState } from "preact/hooks";
 import { useLive } from "./core/live";
 import { go, link, Link, type Route, useRoute } from "./core/router";
 import { settings } from "./core/settings";
 import { keep, kept } from "./core/storage";
+import { PendingAction } from "./components/action";
 import { Icon, type Sign } from "./components/icons";
-import { LeaderWatch } from "./components/leader";
+import { ConnectionBanner } from "./components/leader";
 import { Notes } from "./components/notifications";
-import { Empty, Select } from "./components/common";
+import { Empty, Problem, Select } from "./components/common";
 import { Access } from "./pages/access";
 import { ChangesPage } from "./pages/changes";
 import { Cluster } from "./pages/cluster";
@@ -103,6 +104,12 @@ function Shown({ route }: { route: Route }) {
   }
 }
 
+/** Shows a page. If it throws, it would otherwise keep showing its last data. */
+function Guarded({ route }: { route: Route }) {
+  const [error] = useErrorBoundary();
+  return error ? <Problem error={error} /> : <Shown route={route} />;
+}
+
 /** Makes Ctrl+K focus the global search, and “/” the search field of the page if it has one. */
 function useSearchKey(): void {
   useEffect(() => {
@@ -175,10 +182,10 @@ export function App() {
         </div>
       </header>
       <main id="main" ref={main} tabIndex={-1}>
-        <LeaderWatch key={route.datacenter} dc={route.datacenter}>
-          <Shown key={searches} route={route} />
-        </LeaderWatch>
+        <ConnectionBanner dc={route.datacenter} />
+        <Guarded key={`${route.datacenter}/${where}/${searches}`} route={route} />
       </main>
+      <PendingAction />
       <Notes />
     </>
   );

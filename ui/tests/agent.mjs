@@ -21,7 +21,7 @@ const DESKTOP = { width: 1280, height: 800 };
 const PHONE = { width: 390, height: 800 };
 
 /** Timeout of a step in milliseconds. Other programs may keep the machine busy. */
-const TIMEOUT = 60_000;
+const TIMEOUT = Number(process.env.STEP_TIMEOUT ?? 60_000);
 
 /** Returns one of 16 million loopback addresses, so that each agent can use the default ports. */
 function loopbackAddress() {
@@ -122,7 +122,17 @@ export async function startBrowser() {
   });
 }
 
-/** Opens a page that fails the test on script errors, refused content and requests to other hosts (except `allowedHosts`). */
+/** Describes the query parameters of a request that its route does not have in the OpenAPI description. */
+function unknownParameters(paths, request) {
+  const { pathname, searchParams } = new URL(request.url());
+  const fits = (template) => new RegExp(`^${template.replace(/\{\w+\}/g, ".*")}$`).test(pathname);
+  const operations = (pathname in paths ? [pathname] : Object.keys(paths).filter(fits)).flatMap((template) => paths[template][request.method().toLowerCase()] ?? []);
+  if (operations.length === 0 || pathname.includes("/metrics-proxy/")) return [];
+  const known = operations.flatMap(({ parameters = [] }) => parameters.map(({ name, $ref }) => name ?? $ref.split("/").at(-1)));
+  return [...searchParams.keys()].filter((name) => !known.includes(name)).map((name) => `${request.method()} ${pathname} takes no ${name}`);
+}
+
+/** Opens a page that fails the test on script errors, refused content, unknown parameters and requests to other hosts (except `allowedHosts`). */
 export async function openPage(browser, agent, { base = "/ui/", allowedHosts = [], token = acls ? SECRET : "", ...options } = {}) {
   const context = await browser.newContext({ viewport: DESKTOP, ...options });
   if (token) await context.addInitScript((secret) => localStorage.setItem("concord:token", secret), token);
@@ -134,7 +144,9 @@ export async function openPage(browser, agent, { base = "/ui/", allowedHosts = [
   page.on("console", (message) => {
     if (message.type() === "error" && /Content Security Policy|Refused/.test(message.text())) problems.push(message.text());
   });
+  const { paths } = (await agent.request("GET", "/v1/openapi.json")).json();
   page.on("request", (request) => {
+    problems.push(...unknownParameters(paths, request));
     if (!known.some((start) => request.url().startsWith(start))) problems.push(`request to ${request.url()}`);
   });
   return {

@@ -1,13 +1,7 @@
 // Unit tests of pure functions, without a browser.
 import assert from "node:assert/strict";
 import { it } from "node:test";
-import { build } from "esbuild";
-
-/** Compiles a source module, so that Node can load it. */
-async function load(name) {
-  const built = await build({ entryPoints: [new URL(`../src/core/${name}.ts`, import.meta.url).pathname], bundle: true, write: false, format: "esm" });
-  return import(`data:text/javascript;base64,${Buffer.from(built.outputFiles[0].contents).toString("base64")}`);
-}
+import { load } from "./source.mjs";
 
 it("finds the shortest way between two texts, and back to both", async () => {
   const { diff } = await load("diff");

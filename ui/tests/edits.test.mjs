@@ -78,7 +78,7 @@ before(async () => {
   }
   await fillMesh();
   const session = await put("session/create", {});
-  for (const [key, query] of [["lock", `acquire=${session.ID}`], ["lock/child", ""], ["expiring", "ttl=1h"]]) {
+  for (const [key, query] of [["lock", `acquire=${session.ID}`], ["lock/child", ""], ["expiring", "ttl=1h"], ["soon/gone", "ttl=1h"]]) {
     await put(`kv/${key}?flags=${FLAGS}&${query}`, "a\r\nb");
     paths[key] = `kv/${key}`;
   }
@@ -347,11 +347,11 @@ describe("other forms", () => {
   }
 
   changes("keeps the expiration through an export and an import", nothing, async (page) => {
-    await view.goto("dc1/kv?prefix=expiring");
+    await view.goto("dc1/kv?prefix=soon/");
     const [download] = await Promise.all([page.waitForEvent("download"), press("Export")]);
     await page.locator('input[type="file"]').setInputFiles(await download.path());
     await outcome(/imported/);
-    assert.ok((await read("kv/expiring?times")).ExpireTime);
+    assert.ok((await read("kv/soon/gone?times")).ExpireTime);
   });
 
   it("does not open the neighbor of a key with a leading slash", async () => {

@@ -3,7 +3,9 @@ import assert from "node:assert/strict";
 import { after, before, it } from "node:test";
 import { Agent, openPage, startBrowser } from "./agent.mjs";
 
-const COUNT = 10_000;
+const COUNT = Number(process.env.SERVICES ?? 10_000);
+const KEYS = 20_000;
+const LAST = `service-${String(COUNT - 1).padStart(5, "0")}`;
 /** Maximum transfer size of the page in bytes. */
 const SIZE_MAX = 300_000;
 let agent;
@@ -58,17 +60,44 @@ it("keeps ten thousand services in hand", async () => {
   assert.ok((await page.locator(".list > li").count()) < 60);
   const search = page.getByLabel("Search by name or tag");
   const typed = Date.now();
-  await search.fill("service-09999");
+  await search.fill(LAST);
   await page.getByText(`1 of ${COUNT + 1} services`).waitFor();
   console.log(`measured: one found among them after ${Date.now() - typed} ms`);
-  await page.getByRole("link", { name: "service-09999" }).waitFor();
+  await page.getByRole("link", { name: LAST }).waitFor();
   await search.fill("");
   await page.getByLabel("Sort by").selectOption("name");
   await page.getByRole("link", { name: "service-00000" }).focus();
   await page.keyboard.press("End");
-  await page.waitForFunction(() => document.activeElement.textContent === "service-09999");
+  await page.waitForFunction((name) => document.activeElement.textContent === name, LAST);
   await agent.put("/v1/agent/service/register", { Name: "zz-last", Port: 1 });
   await page.getByText(`${COUNT + 2} services`).waitFor();
   assert.deepEqual(view.problems, []);
+  await view.close();
+});
+
+it("opens a large folder, edits a large value in it, and deletes it", async () => {
+  for (let from = 0; from < KEYS; from += 4_000) {
+    await agent.put("/v1/txn", Array.from({ length: 4_000 }, (_, i) => ({ KV: { Verb: "set", Key: `many/key-${from + i}`, Value: "eA==" } })));
+  }
+  await agent.put("/v1/kv/many/key-0", "a line of the value\n".repeat(20_000));
+  const view = await openPage(browser, agent);
+  const { page } = view;
+  const measure = async (what, run) => {
+    const started = Date.now();
+    await run();
+    console.log(`measured: ${what} after ${Date.now() - started} ms`);
+  };
+  await measure(`folder of ${KEYS} keys`, () => view.goto("dc1/kv?prefix=many/").then(() => page.getByText(`${KEYS} entries`).waitFor()));
+  await measure("value of 400 kB shown", () => page.locator(".list a").first().click().then(() => page.getByText("Show all").waitFor()));
+  await measure("its editor open", () => page.locator("main .head button.primary").click().then(() => page.locator("textarea").focus()));
+  await measure("a letter typed", () => page.keyboard.type("!"));
+  await measure("saved", () => page.locator("form button.primary").click().then(() => page.locator(".note").waitFor()));
+  assert.equal((await agent.request("GET", "/v1/kv/many/key-0?raw")).content.length, 400_001);
+  await view.goto("dc1/kv?prefix=many/");
+  await page.getByRole("button", { name: "Delete folder" }).click();
+  await page.getByText(`This deletes ${KEYS} keys`).waitFor();
+  await page.getByRole("dialog").getByRole("button", { name: "Delete folder" }).click();
+  await page.getByText("many/ was deleted.").waitFor();
+  assert.equal((await agent.request("GET", "/v1/kv/many/?keys")).status, 404);
   await view.close();
 });

@@ -29,8 +29,19 @@ it("follows a peer and its services", async () => {
   await Promise.all([share(east, "web", "west"), share(west, "billing", "east")]);
   // A token needs the root certificate.
   await east.request("GET", "/v1/connect/ca/roots?index=1&wait=60s");
-  const token = (await east.request("POST", "/v1/peering/token", { PeerName: "west" })).json();
-  await west.request("POST", "/v1/peering/establish", { PeerName: "east", ...token });
+  const other = await openPage(browser, east);
+  await other.goto("dc1/peers");
+  await other.page.getByRole("button", { name: "Create" }).click();
+  await other.page.getByLabel("Name of the peer").fill("west");
+  await other.page.getByRole("button", { name: "Generate token" }).click();
+  const token = await other.page.getByRole("region", { name: "Peering token" }).innerText();
+  await checkPage(other, "peering-token");
+  await other.close();
+  await page.getByRole("button", { name: "Establish" }).click();
+  await page.getByLabel("Name of the peer").fill("east");
+  await page.getByLabel("Peering token").fill(token);
+  await page.keyboard.press("Enter");
+  await page.getByRole("navigation", { name: "Breadcrumbs" }).getByRole("link", { name: "Peers" }).click();
   await row("1 imported, 1 exported").getByText("active").waitFor();
   await checkPage(view, "peers");
   await row("east").getByRole("link").click();
@@ -57,6 +68,9 @@ it("says why a link is down, and that its services may be out of date", async ()
   await view.goto("dc1/peers/east");
   await page.getByText("cannot connect to the other cluster").waitFor();
   await checkPage(view, "peer");
+  await page.getByRole("button", { name: "Delete" }).click();
+  await page.getByRole("dialog").getByRole("button", { name: "Delete" }).click();
+  await page.getByText("This cluster has no peers.").waitFor();
   await view.goto("dc1/peers/north");
   await page.getByText("no peer with this name").waitFor();
 });

@@ -1,7 +1,7 @@
 // A list with search, filters, sorting, a count, and a message if it is empty.
 
 import type { ComponentChildren } from "preact";
-import { useEffect, useRef, useState } from "preact/hooks";
+import { useState } from "preact/hooks";
 import type { Live } from "../core/live";
 import { remember } from "../core/router";
 import { List } from "./list";
@@ -45,8 +45,6 @@ interface Props<T> {
   height?: number;
 }
 
-const PAUSE = 300;
-
 /** Compares texts in natural order, with numbers by their value. */
 export const { compare } = new Intl.Collator(undefined, { numeric: true });
 
@@ -64,14 +62,11 @@ function choicesInUrl<T>(filters: Filter<T>[]): Record<string, string> {
 
 export function Browse<T>({ nouns, live, keyOf, row, texts, search, orders, filters = [], empty, isUnfiltered, actions, height }: Props<T>) {
   const [chosen, setChosen] = useState(() => choicesInUrl(filters));
-  const timer = useRef(0);
-  useEffect(() => () => clearTimeout(timer.current), []);
   const set = (name: string, value: string) => {
     const next = { ...chosen, [name]: value };
     setChosen(next);
-    clearTimeout(timer.current);
     const names = ["q", "filter", "sort", ...filters.map((filter) => filter.name)];
-    timer.current = window.setTimeout(() => remember(Object.fromEntries(names.map((key) => [key, next[key] ?? ""]))), PAUSE);
+    remember(Object.fromEntries(names.map((key) => [key, next[key] ?? ""])));
   };
   const words = chosen["q"] ?? "";
   const order = orders.find((one) => one.name === chosen["sort"]) ?? orders[0];
@@ -80,7 +75,7 @@ export function Browse<T>({ nouns, live, keyOf, row, texts, search, orders, filt
     setChosen({ ...chosen, ...none });
     remember(none);
   };
-  const nothing = isUnfiltered ? <Empty>{empty}</Empty> : <Absent subject={nouns}>{empty}</Absent>;
+  const nothing = isUnfiltered ? <Empty>{empty}</Empty> : <Absent subject={nouns}>{live.isPartial ? <p>Your token cannot read any {nouns} here.</p> : empty}</Absent>;
   return (
     <Await live={live} gone={nothing}>
       {(items) => {

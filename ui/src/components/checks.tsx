@@ -1,6 +1,6 @@
 // Health checks with their output.
 
-import { useLive } from "../core/live";
+import { onlyCurrent, useLive } from "../core/live";
 import type { CheckRun } from "../core/schema";
 import { span } from "../core/time";
 import type { Check } from "../core/types";
@@ -23,7 +23,7 @@ const ORDER = ["critical", "warning", "passing"];
 export function Checks({ checks, dc }: { checks: Check[]; dc: string }) {
   // Agents keep the definitions of their own checks.
   const node = checks.find((check) => Object.keys(check.Definition ?? {}).length > 0)?.Node;
-  const runs = useLive<Run[]>(node === undefined ? undefined : "/v1/health/runs", { dc, node });
+  const runs = onlyCurrent(useLive<Run[]>(node === undefined ? undefined : "/v1/health/runs", { dc, node }));
   if (checks.length === 0) return <Empty>There are no checks, so the status is passing.</Empty>;
   const sorted = [...checks].sort((a, b) => ORDER.indexOf(a.Status) - ORDER.indexOf(b.Status) || a.Name.localeCompare(b.Name));
   return (

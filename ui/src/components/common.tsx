@@ -3,9 +3,13 @@
 import type { ComponentChildren } from "preact";
 import { useId, useState } from "preact/hooks";
 import { ApiError, messageOf, hasReason } from "../core/api";
+import { connection } from "../core/connection";
+import type { Live } from "../core/live";
 import { Link } from "../core/router";
 import { settings } from "../core/settings";
+import { clock } from "../core/time";
 import { requestSignIn, token } from "../core/token";
+import { hasUnsaved } from "../core/unsaved";
 import { Icon } from "./icons";
 import { notify } from "./notifications";
 
@@ -90,7 +94,7 @@ export function Absent({ subject, children }: { subject: string; children?: Comp
 
 /** Returns a suggestion for resolving an API error. */
 function advice(error: unknown): string {
-  if (!(error instanceof ApiError)) return "This is a bug in the web UI. Reload the page, and report the error if it occurs again.";
+  if (!(error instanceof ApiError)) return "";
   if (error.denied) return settings.acls ? "Use a token with the required permission." : "";
   if (error.unsupported) return "A server is older than this agent. Finish the upgrade of the servers.";
   if (hasReason(error, "no-leader")) return "The servers are electing a leader, or too few of them are running. See “Cluster”.";
@@ -117,28 +121,46 @@ export function Problem({ error }: { error: unknown }) {
 }
 
 interface AwaitProps<T> {
-  live: { data?: T | null; error?: unknown };
+  live: Live<T>;
   /** Shown instead of missing data. */
   gone?: ComponentChildren;
   children: (data: T) => ComponentChildren;
 }
 
-/** Shows data, an error or a loading message. Old data remains visible with a note if it cannot be updated. */
+/** Marks all that follows in the same element as outdated. */
+export function Outdated({ since, error, class: name = "" }: { since: number; error: unknown; class?: string }) {
+  return (
+    <div class={`stale ${name}`} role="status">
+      <strong>Not up to date since {clock(since, Date.now())}.</strong> {error === undefined ? "Updating." : `${messageOf(error).replace(/\.?$/, ".")} Retrying.`}
+    </div>
+  );
+}
+
+/** Shows data in its state: loading, current, outdated with a note, forbidden or failed. */
 export function Await<T>({ live, gone = <Empty>This object no longer exists.</Empty>, children }: AwaitProps<T>) {
-  if (live.data === undefined) return live.error === undefined ? <Waiting /> : <Problem error={live.error} />;
+  const { data, error, outdatedSince } = live;
+  if (data === undefined && error === undefined) return <Waiting />;
+  // The page has one note for a lost connection.
+  const needsNote = outdatedSince !== undefined && connection.value.lostAt === undefined;
   return (
     <>
-      {live.error !== undefined && (
-        <div class="stale" role="status">
-          Not up to date: {messageOf(live.error)} Retrying.
-        </div>
-      )}
-      {live.data === null ? gone : children(live.data)}
+      {needsNote && <Outdated since={outdatedSince} error={error} />}
+      {data === undefined ? <Problem error={error} /> : data === null ? gone : children(data)}
+      {live.isPartial && <p class="detail">Objects that your token cannot read are hidden.</p>}
+      {!data && hasUnsaved() && <p class="dim">Your unsaved changes are kept until you leave this page.</p>}
     </>
   );
 }
 
-function Waiting() {
+/** Like `Await`, for a single value in a line. `permission` names what a token needs to read it. */
+export function Known<T>({ live, permission, children }: { live: Live<T>; permission: string; children: (data: T) => ComponentChildren }) {
+  const { data, error } = live;
+  if (data !== undefined && data !== null && live.outdatedSince === undefined) return <>{children(data)}</>;
+  if (error === undefined) return <span class="dim">{data === null ? "unknown" : "…"}</span>;
+  return <span class="dim">unknown: {error instanceof ApiError && error.denied ? `your token needs ${permission}` : messageOf(error)}</span>;
+}
+
+export function Waiting() {
   return (
     <div class="waiting" role="status">
       <span class="spinner" aria-hidden="true" /> Loading…
@@ -214,15 +236,17 @@ interface TextProps {
   value: string;
   hint?: ComponentChildren;
   placeholder?: string;
+  /** Fix for an invalid value. A button that `validates` refuses to run while it is set. */
+  mistake?: string | undefined;
   onInput: (value: string) => void;
 }
 
 /** A single-line input field. */
-export function TextField({ label, value, hint, placeholder, onInput }: TextProps) {
+export function TextField({ label, value, hint, placeholder, mistake, onInput }: TextProps) {
   return (
     <Field label={label} hint={hint}>
       {(id) => (
-        <input id={id} value={value} placeholder={placeholder} autocomplete="off" spellcheck={false} onInput={(event) => onInput(event.currentTarget.value)} />
+        <input id={id} value={value} data-mistake={mistake && `${label}: ${mistake}`} placeholder={placeholder} autocomplete="off" spellcheck={false} onInput={(event) => onInput(event.currentTarget.value)} />
       )}
     </Field>
   );
@@ -237,13 +261,21 @@ interface ActionButtonProps {
   disabled?: boolean;
   /** Enter in an input of the form presses this button. */
   submits?: boolean;
+  /** The button reports the first input of its form that has a `mistake`, instead of running. */
+  validates?: boolean;
 }
 
 /** A button for a write. It is disabled while the request runs and shows errors next to it. */
-export function ActionButton({ run, done, children, kind = "", disabled = false, submits = false }: ActionButtonProps) {
+export function ActionButton({ run, done, children, kind = "", disabled = false, submits = false, validates = false }: ActionButtonProps) {
   const [busy, setBusy] = useState(false);
   const [wrong, setWrong] = useState("");
-  const press = async () => {
+  const press = async ({ form }: HTMLButtonElement) => {
+    const invalid = validates && form?.querySelector<HTMLElement>("[data-mistake]");
+    if (invalid) {
+      invalid.focus();
+      setWrong(invalid.dataset["mistake"] ?? "");
+      return;
+    }
     setBusy(true);
     setWrong("");
     try {
@@ -257,7 +289,7 @@ export function ActionButton({ run, done, children, kind = "", disabled = false,
   };
   return (
     <>
-      <button type={submits ? "submit" : "button"} class={kind} disabled={busy || disabled} aria-busy={busy} onClick={() => void press()}>
+      <button type={submits ? "submit" : "button"} class={kind} disabled={busy || disabled} aria-busy={busy} onClick={(event) => void press(event.currentTarget)}>
         {children}
       </button>
       {wrong && (

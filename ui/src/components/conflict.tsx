@@ -1,6 +1,6 @@
 // Dialog for concurrent changes: shows the original text, the other change and the user's change.
 
-import { diff } from "../core/diff";
+import { excerpt } from "../core/diff";
 import { Dialog } from "./dialog";
 
 interface Props {
@@ -8,10 +8,10 @@ interface Props {
   noun: string;
   base: string;
   mine: string;
-  /** `null` if the object was deleted, `undefined` if it is no longer text. */
-  theirs: string | null | undefined;
-  /** Called with the text to continue with and the text that it will replace. */
-  onSettle: (text: string, over: string | null) => void;
+  /** `null` if the object was deleted. */
+  theirs: string | null;
+  /** Called with the version that the user continues with. */
+  onSettle: (choice: "mine" | "theirs") => void;
   onBack: () => void;
 }
 
@@ -22,7 +22,7 @@ export function Conflict({ noun, base, mine, theirs, onSettle, onBack }: Props) 
       <div class="sides">
         <section>
           <h3>Other change</h3>
-          {theirs === undefined ? <p>The value is no longer text.</p> : <Changes before={base} after={theirs ?? ""} />}
+          <Changes before={base} after={theirs ?? ""} />
         </section>
         <section>
           <h3>Your change</h3>
@@ -34,10 +34,10 @@ export function Conflict({ noun, base, mine, theirs, onSettle, onBack }: Props) 
         <button type="button" onClick={onBack}>
           Back
         </button>
-        <button type="button" disabled={theirs === undefined || theirs === null} onClick={() => onSettle(theirs ?? "", theirs ?? null)}>
+        <button type="button" disabled={theirs === null} onClick={() => onSettle("theirs")}>
           Use the other version
         </button>
-        <button type="button" class="primary" onClick={() => onSettle(mine, theirs ?? null)}>
+        <button type="button" class="primary" onClick={() => onSettle("mine")}>
           Use my version
         </button>
       </div>
@@ -45,11 +45,25 @@ export function Conflict({ noun, base, mine, theirs, onSettle, onBack }: Props) 
   );
 }
 
+/** Warns that a form shows an older version than the stored one. */
+export function ChangedMeanwhile({ noun, onUpdate }: { noun: string; onUpdate?: (() => void) | undefined }) {
+  return (
+    <div class="banner" role="status">
+      Somebody has changed this {noun} since you opened it.
+      {onUpdate && (
+        <button type="button" onClick={onUpdate}>
+          Load the current version
+        </button>
+      )}
+    </div>
+  );
+}
+
 export function Changes({ before, after }: { before: string; after: string }) {
   const signs = { same: " ", old: "-", new: "+" };
   return (
     <pre class="code diff" tabIndex={0} role="region" aria-label="Changed lines">
-      {diff(before, after).map((line, i) => (
+      {excerpt(before, after).map((line, i) => (
         <span key={i} class={line.side}>{`${signs[line.side]} ${line.text}`}</span>
       ))}
     </pre>

@@ -33,20 +33,3 @@ export function Dialog({ title, onClose, wide = false, children }: Props) {
     </dialog>
   );
 }
-
-/** Asks for confirmation. */
-export function Confirm({ title, text, verb, onYes, onNo }: { title: string; text: string; verb: string; onYes: () => void; onNo: () => void }) {
-  return (
-    <Dialog title={title} onClose={onNo}>
-      <p>{text}</p>
-      <div class="actions">
-        <button type="button" onClick={onNo}>
-          Cancel
-        </button>
-        <button type="button" class="danger solid" onClick={onYes}>
-          {verb}
-        </button>
-      </div>
-    </Dialog>
-  );
-}

@@ -1,34 +1,39 @@
-// Stale reads and a banner for the time without a leader.
+// Banners for the time without a leader, or without a response from the agent.
 
-import type { ComponentChildren } from "preact";
-import { useCallback, useEffect, useState } from "preact/hooks";
-import { StaleReads, useLive } from "../core/live";
+import { useEffect } from "preact/hooks";
+import { connection, watchConnection } from "../core/connection";
+import { lastLeaderContact } from "../core/live";
 import { link, Link } from "../core/router";
+import { useStore } from "../core/store";
 import { span } from "../core/time";
+import { Outdated } from "./common";
+import { useNow } from "./time";
 
-/** Interval of the check for a leader in milliseconds. Each check also updates the displayed age. */
-const EVERY = 3_000;
+/** Watches the connection to a datacenter, and marks the page that follows as outdated while it is impaired. */
+export function ConnectionBanner({ dc }: { dc: string }) {
+  const { leader, error, lostAt } = useStore(connection);
+  useEffect(() => {
+    const stop = new AbortController();
+    void watchConnection(dc, stop.signal);
+    return () => stop.abort();
+  }, [dc]);
+  // Without an earlier response, the page shows the errors of its own requests.
+  if (lostAt !== undefined) return <Outdated class="pinned" since={lostAt} error={error} />;
+  return leader === "" ? <NoLeader dc={dc} /> : null;
+}
 
-/** Lets its children read stale data while the datacenter has no leader. */
-export function LeaderWatch({ dc, children }: { dc: string; children: ComponentChildren }) {
-  const isLeaderless = useLive<string>("/v1/status/leader", { dc }, EVERY).data === "";
-  const [oldest, setOldest] = useState(Infinity);
-  const report = useCallback((time: number) => setOldest((known) => Math.min(known, time)), []);
-  useEffect(() => setOldest(Infinity), [isLeaderless]);
+function NoLeader({ dc }: { dc: string }) {
+  useNow(1_000);
+  const oldest = useStore(lastLeaderContact);
   const age = oldest > 0 && oldest < Infinity ? `The data is ${span(Date.now() - oldest)} old` : "The data may be out of date";
   return (
-    <StaleReads.Provider value={isLeaderless ? report : undefined}>
-      {isLeaderless && (
-        <div class="banner">
-          <span>
-            <strong role="status">{dc} has no leader.</strong> {age}, and changes cannot be saved.
-          </span>
-          <Link class="button" href={link(dc, ["cluster"])}>
-            Show members
-          </Link>
-        </div>
-      )}
-      {children}
-    </StaleReads.Provider>
+    <div class="banner stale pinned">
+      <span>
+        <strong role="status">{dc} has no leader.</strong> {age}, and changes cannot be saved.
+      </span>
+      <Link class="button" href={link(dc, ["cluster"], { tab: "servers" })}>
+        Show servers
+      </Link>
+    </div>
   );
 }

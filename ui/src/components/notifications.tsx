@@ -2,6 +2,7 @@
 
 import { useEffect, useState } from "preact/hooks";
 import { messageOf } from "../core/api";
+import { tokenVersion } from "../core/token";
 
 interface Undo {
   text: string;
@@ -26,6 +27,9 @@ function drop(id: number): void {
   notes = notes.filter((note) => note.id !== id);
   tell(notes);
 }
+
+// An undo would write a value that another token has read.
+tokenVersion.subscribe(() => notes.forEach((note) => note.undo && drop(note.id)));
 
 function add(text: string, bad: boolean, undo?: Undo): void {
   const id = ++count;

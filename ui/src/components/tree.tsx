@@ -1,19 +1,19 @@
 // Tree of folders next to the page of a key. Folders are loaded when they are opened.
 
-import { useContext, useEffect, useRef, useState } from "preact/hooks";
-import { ApiError, get } from "../core/api";
+import { useEffect, useMemo, useRef, useState } from "preact/hooks";
+import { ApiError } from "../core/api";
 import { kvPath } from "../core/kv";
-import { StaleReads, useLive } from "../core/live";
+import { request, useLive, usePolled } from "../core/live";
 import { link, Link, type Route } from "../core/router";
 import { above, parent, treeNodes } from "../core/tree";
 import { Icon } from "./icons";
 
-async function folder(dc: string, prefix: string, stale: boolean, signal: AbortSignal): Promise<string[]> {
+async function folder(dc: string, prefix: string, signal: AbortSignal): Promise<string[]> {
   try {
-    const { data } = await get<string[]>(kvPath(prefix), { dc, keys: true, separator: "/", stale }, signal);
+    const { data } = await request<string[]>(kvPath(prefix), { dc, keys: true, separator: "/" }, signal);
     return (data ?? []).filter((name) => name !== prefix);
   } catch (error) {
-    if (error instanceof ApiError) return [];
+    if (error instanceof ApiError && (error.denied || error.status === 0)) return [];
     throw error;
   }
 }
@@ -21,19 +21,9 @@ async function folder(dc: string, prefix: string, stale: boolean, signal: AbortS
 /** Returns the names by folder, which are reloaded after each change in the tree. */
 function useNames(dc: string, open: Set<string>): Map<string, string[]> {
   const top = useLive<string[]>("/v1/kv/", { dc, keys: true, separator: "/" });
-  const [names, setNames] = useState(new Map<string, string[]>());
-  const stale = Boolean(useContext(StaleReads));
-  const wanted = [...open].sort().join("\n");
-  useEffect(() => {
-    const stop = new AbortController();
-    const read = async () => {
-      const found = await Promise.all([...open].map(async (prefix) => [prefix, await folder(dc, prefix, stale, stop.signal)] as const));
-      if (!stop.signal.aborted) setNames(new Map([["", top.data ?? []], ...found]));
-    };
-    read().catch(() => {});
-    return () => stop.abort();
-  }, [wanted, top, dc]);
-  return names;
+  const load = (signal: AbortSignal) => Promise.all([...open].map(async (prefix) => [prefix, await folder(dc, prefix, signal)] as const));
+  const reloads = useMemo(() => ({}), [top.data, [...open].sort().join("\n")]);
+  return new Map([["", top.data ?? []], ...(usePolled(dc, load, 60_000, reloads).data ?? [])]);
 }
 
 export function Tree({ route, current }: { route: Route; current: string }) {

@@ -1,6 +1,8 @@
 // Requests to the HTTP API.
 
+import { readable } from "./errors";
 import { parseExact, requireExact, stringify } from "./json";
+import { span } from "./time";
 import { token } from "./token";
 
 /** Values of the header `X-Concord-Error-Reason` on which the UI decides. */
@@ -58,7 +60,12 @@ interface RequestOptions {
   signal?: AbortSignal | undefined;
   /** Sends the request with this token instead of the current one. */
   secret?: string | undefined;
+  /** Milliseconds until the response must be complete. */
+  timeout?: number | undefined;
 }
+
+/** Default timeout in milliseconds. An agent holds a request for 7 seconds while the servers elect a leader. */
+export const TIMEOUT = 15_000;
 
 /** Milliseconds by which the clock of the agent is ahead of the browser's clock, according to the last response. */
 let clockSkew = 0;
@@ -68,12 +75,16 @@ const SKEW_MIN = 5_000;
 /** Returns the time of the agent without a request, accurate to a few seconds. */
 export const agentNow = () => Date.now() + clockSkew;
 
-async function send(method: string, url: string, { body, signal, secret = token() }: RequestOptions = {}): Promise<Response> {
+/** Sends a request, and returns the headers with the result of `read`. */
+async function send<T>(method: string, url: string, read: (response: Response) => Promise<T>, options: RequestOptions): Promise<[T, Headers]> {
+  const { body, signal, secret = token(), timeout = TIMEOUT } = options;
   // Names come from other users. The browser or a proxy would resolve their dots to another endpoint.
   if (/(\/|%2f)\.\.?(\/|%2f|$)/i.test(url.split("?")[0] ?? "")) {
     throw new ApiError(0, "Browsers cannot request a name that contains “.” or “..” between slashes. Use the command line or the HTTP API.");
   }
+  const deadline = AbortSignal.timeout(timeout);
   let response: Response;
+  let content: T | string;
   try {
     const headers: Record<string, string> = secret ? { "X-Consul-Token": secret } : {};
     // Pages of other origins cannot send this header, so the agent accepts the write behind any reverse proxy.
@@ -81,11 +92,14 @@ async function send(method: string, url: string, { body, signal, secret = token(
     const init: RequestInit = { method, headers, cache: "no-store", credentials: "same-origin" };
     if (method !== "GET") init.redirect = "error";
     if (body !== undefined) init.body = body;
-    if (signal) init.signal = signal;
+    init.signal = signal ? AbortSignal.any([signal, deadline]) : deadline;
     response = await fetch(url, init);
+    content = await (response.ok ? read(response) : response.text());
   } catch (error) {
     if (signal?.aborted) throw error;
-    throw new ApiError(0, "The agent does not respond. Check that it is running and reachable from this computer.");
+    const cause = deadline.aborted ? `The agent did not respond within ${span(timeout)}.` : "The agent does not respond.";
+    const outcome = method === "GET" ? "" : " The change may or may not have been made.";
+    throw new ApiError(0, `${cause} Check that it is running and reachable from this computer.${outcome}`);
   }
   // The agent redirects `/v1/kv//a` to `/v1/kv/a`, which is another object.
   if (response.redirected && url.split("?")[0]?.includes("//")) {
@@ -94,23 +108,31 @@ async function send(method: string, url: string, { body, signal, secret = token(
   const skew = Date.parse(response.headers.get("Date") ?? "") - Date.now();
   clockSkew = Math.abs(skew) > SKEW_MIN ? skew : 0;
   if (!response.ok) {
-    const text = (await response.text()).trim();
-    throw new ApiError(response.status, text || `The agent returned status ${response.status}.`, indexOf(response), response.headers.get("X-Concord-Error-Reason"));
+    // A proxy in front of the agent reports its errors as a web page.
+    const text = response.headers.get("Content-Type")?.includes("html") ? "" : readable(String(content).trim());
+    throw new ApiError(response.status, text || `The agent returned status ${response.status}.`, indexOf(response.headers), response.headers.get("X-Concord-Error-Reason"));
   }
-  return response;
+  return [content as T, response.headers];
 }
 
-function indexOf(response: Response): number {
-  return Number(response.headers.get("X-Consul-Index") ?? 0);
+function indexOf(headers: Headers): number {
+  return Number(headers.get("X-Consul-Index") ?? 0);
+}
+
+async function json<T>(method: string, path: string, params: Params | undefined, options: RequestOptions): Promise<ApiResponse<T>> {
+  const [text, headers] = await send(method, address(path, params), (response) => response.text(), options);
+  // Keys and config entries can contain any 64-bit integer, and are written back.
+  const parse = /^\/v1\/(kv\/|config\/|txn)/.test(path) ? parseExact : JSON.parse;
+  try {
+    return { data: (text ? parse(text) : null) as T, index: indexOf(headers), headers };
+  } catch {
+    throw new ApiError(0, "The response is not from the API. Check that a reverse proxy forwards /v1/ to the agent.");
+  }
 }
 
 /** Sends a GET request. Returns the data and its index for a blocking query. */
-export async function get<T>(path: string, params?: Params, signal?: AbortSignal, secret?: string): Promise<ApiResponse<T>> {
-  const response = await send("GET", address(path, params), { signal, secret });
-  const text = await response.text();
-  // Keys and config entries can contain any 64-bit integer, and are written back.
-  const parse = /^\/v1\/(kv|config)\//.test(path) ? parseExact : JSON.parse;
-  return { data: (text ? parse(text) : null) as T, index: indexOf(response), headers: response.headers };
+export function get<T>(path: string, params?: Params, options: RequestOptions = {}): Promise<ApiResponse<T>> {
+  return json("GET", path, params, options);
 }
 
 /** Returns the current version of an object with a consistent read; `null` if it does not exist. */
@@ -134,17 +156,15 @@ export async function agentTime(): Promise<number> {
   return Date.parse(headers?.get("Date") ?? "") || Date.now();
 }
 
-/** Sends a write with a JSON body. Returns the JSON response, or `undefined` if it is empty. */
+/** Sends a write with a JSON body. Returns the JSON response, or `null` if it is empty. */
 export async function write<T>(method: "PUT" | "POST" | "DELETE", path: string, params?: Params, body?: unknown): Promise<T> {
   requireExact(body);
-  const response = await send(method, address(path, params), { body: body === undefined ? undefined : stringify(body) });
-  const text = await response.text();
-  return (text ? JSON.parse(text) : undefined) as T;
+  return (await json<T>(method, path, params, { body: body === undefined ? undefined : stringify(body), timeout: 2 * TIMEOUT })).data;
 }
 
 /** Sends and receives binary data: values and snapshots. */
-export async function bytes(method: "GET" | "PUT", path: string, params?: Params, body?: Blob): Promise<Blob> {
-  return (await send(method, address(path, params), { body })).blob();
+export async function bytes(method: "GET" | "PUT", path: string, params?: Params, body?: Blob, timeout = 2 * TIMEOUT): Promise<Blob> {
+  return (await send(method, address(path, params), (response) => response.blob(), { body, timeout }))[0];
 }
 
 /** Encodes a name as a path segment. */
@@ -152,6 +172,9 @@ export function segment(name: string): string {
   return encodeURIComponent(name);
 }
 
+/** Returns the text of an error. An exception of the browser means nothing to the user, so it goes to the console. */
 export function messageOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
+  if (error instanceof ApiError || (error instanceof Error && error.name === "Error")) return error.message;
+  console.error(error);
+  return "The web UI has a bug. Reload the page, and report the error in the browser's console if it occurs again.";
 }

@@ -1,4 +1,7 @@
-// Line-based diff of two texts, by the longest common subsequence.
+// Line-based diff of two texts.
+
+import { diffArrays } from "diff";
+import { commonEnds } from "./line-ends";
 
 export type Side = "same" | "old" | "new";
 export interface Line {
@@ -6,45 +9,45 @@ export interface Line {
   text: string;
 }
 
-const LARGEST = 1_500;
+/** Milliseconds after which the search for common lines ends. */
+const TIMEOUT = 300;
+/** Unchanged lines, and unchanged characters of a long line, that an excerpt has around a change. */
+const CONTEXT_LINES = 3;
+const CONTEXT_CHARACTERS = 60;
 
-/** Returns the changes from `before` to `after`. For texts of more than 1,500 lines, only common lines at the start and end are detected. */
+/** Returns the changes from `before` to `after`. */
 export function diff(before: string, after: string): Line[] {
-  const a = before.split("\n");
-  const b = after.split("\n");
-  let head = 0;
-  while (head < a.length && head < b.length && a[head] === b[head]) head++;
-  let tail = 0;
-  while (tail < a.length - head && tail < b.length - head && a[a.length - 1 - tail] === b[b.length - 1 - tail]) tail++;
-  const same = (lines: string[]): Line[] => lines.map((text) => ({ side: "same", text }));
-  const middle = compare(a.slice(head, a.length - tail), b.slice(head, b.length - tail));
-  return [...same(a.slice(0, head)), ...middle, ...same(a.slice(a.length - tail))];
+  const [a, b] = [before.split("\n"), after.split("\n")];
+  const parts = diffArrays(a, b, { timeout: TIMEOUT }) ?? [{ value: a, removed: true, added: false }, { value: b, removed: false, added: true }];
+  return parts.flatMap(({ value, removed, added }) => value.map((text): Line => ({ side: removed ? "old" : added ? "new" : "same", text })));
 }
 
-function compare(a: string[], b: string[]): Line[] {
-  if (a.length > LARGEST || b.length > LARGEST) {
-    return [...a.map((text): Line => ({ side: "old", text })), ...b.map((text): Line => ({ side: "new", text }))];
+/** Shortens the common start and end of a line, so that its change is in view. */
+function shortened(text: string, [head, tail]: [number, number]): string {
+  const [from, until] = [Math.max(0, head - CONTEXT_CHARACTERS), text.length - Math.max(0, tail - CONTEXT_CHARACTERS)];
+  return `${from > 0 ? "…" : ""}${text.slice(from, until)}${until < text.length ? "…" : ""}`;
+}
+
+/** Like `diff`, without the unchanged text that is far from a change. */
+export function excerpt(before: string, after: string): Line[] {
+  const runs: Line[][] = [];
+  for (const line of diff(before, after)) {
+    if (runs.at(-1)?.[0]?.side === line.side) runs.at(-1)?.push(line);
+    else runs.push([line]);
   }
-  const width = b.length + 1;
-  const table = new Uint16Array((a.length + 1) * width);
-  const at = (i: number, j: number) => table[i * width + j] ?? 0;
-  for (let i = a.length - 1; i >= 0; i--) {
-    for (let j = b.length - 1; j >= 0; j--) {
-      table[i * width + j] = a[i] === b[j] ? at(i + 1, j + 1) + 1 : Math.max(at(i + 1, j), at(i, j + 1));
+  return runs.flatMap((run, at): Line[] => {
+    const side = run[0]?.side;
+    if (side === "same") {
+      const hidden = run.length - 2 * CONTEXT_LINES;
+      const kept = hidden > 1 ? run.toSpliced(CONTEXT_LINES, hidden, { side, text: `… ${hidden} unchanged lines` }) : run;
+      return kept.map(({ text }) => ({ side, text: shortened(text, [0, text.length - CONTEXT_CHARACTERS]) }));
     }
-  }
-  const lines: Line[] = [];
-  let i = 0;
-  let j = 0;
-  while (i < a.length || j < b.length) {
-    if (i < a.length && j < b.length && a[i] === b[j]) {
-      lines.push({ side: "same", text: a[i++] ?? "" });
-      j++;
-    } else if (i < a.length && (j >= b.length || at(i + 1, j) >= at(i, j + 1))) {
-      lines.push({ side: "old", text: a[i++] ?? "" });
-    } else {
-      lines.push({ side: "new", text: b[j++] ?? "" });
-    }
-  }
-  return lines;
+    // A replaced line is at the same position in the neighboring run.
+    const others = runs[side === "old" ? at + 1 : at - 1];
+    return run.map((line, row) => {
+      const other = others?.[row];
+      const text = other && other.side !== "same" ? shortened(line.text, commonEnds(line.text, other.text)) : line.text;
+      return { ...line, text: text.replaceAll("\r", "␍") };
+    });
+  });
 }

@@ -1,8 +1,8 @@
 // Live results of `/v1/history`.
 
-import { useContext, useEffect, useRef, useState } from "preact/hooks";
-import { get, type Params } from "./api";
-import { follow, type Live, StaleReads, useTokenVersion } from "./live";
+import { useEffect, useRef, useState } from "preact/hooks";
+import type { Params } from "./api";
+import { follow, type Live, request, type Tell, useWatched } from "./live";
 import type { HistoryPage } from "./schema";
 import { combine, type History } from "./timeline";
 
@@ -32,7 +32,7 @@ function useThrottled(value: string | undefined, isLoading: { current: boolean }
 async function extend(first: HistoryPage, params: Params, count: number, signal: AbortSignal): Promise<HistoryPage> {
   let page = first;
   for (let sent = 0; page.Next && (page.Entries?.length ?? 0) < count && sent < REQUESTS_MAX; sent++) {
-    const { data } = await get<HistoryPage>(PATH, { ...params, before: page.Next }, signal);
+    const { data } = await request<HistoryPage>(PATH, { ...params, before: page.Next }, signal);
     page = { ...data, Entries: [...(page.Entries ?? []), ...(data.Entries ?? [])] };
   }
   return page;
@@ -43,28 +43,27 @@ async function extend(first: HistoryPage, params: Params, count: number, signal:
  * `version` describes the current state of the objects; the entries are reloaded when it changes.
  */
 export function useHistory(dc: string, queries: Params[], count: number, version?: string): Live<History> {
-  const [live, setLive] = useState<Live<History>>({});
-  const stale = Boolean(useContext(StaleReads));
   // A reload cancels the running requests, so a slow server would never complete one during an incident.
   const isLoading = useRef(false);
   const reloads = useThrottled(version, isLoading);
-  const key = JSON.stringify([dc, queries, useTokenVersion()]);
-  useEffect(() => setLive({}), [key]);
-  useEffect(() => {
-    const stop = new AbortController();
+  const watch = (tell: Tell<History>, signal: AbortSignal) => {
     const pages = new Map<Params, HistoryPage>();
+    const errors = new Map<Params, unknown>();
     isLoading.current = queries.length > 0;
     for (const query of queries) {
-      const params = { ...query, dc, stale, limit: Math.min(count, PAGE_MAX) };
+      const params = { ...query, dc, limit: Math.min(count, PAGE_MAX) };
       const update = async ({ data, error }: Live<HistoryPage>) => {
-        if (error !== undefined) return setLive((last) => ({ ...last, error }));
-        pages.set(query, await extend(data ?? {}, params, count, stop.signal));
+        if (error !== undefined) {
+          errors.set(query, error);
+          return tell({ error });
+        }
+        pages.set(query, await extend(data ?? {}, params, count, signal));
+        errors.delete(query);
         isLoading.current = pages.size < queries.length;
-        if (!isLoading.current) setLive({ data: combine([...pages.values()]) });
+        return isLoading.current || errors.size > 0 ? undefined : tell({ data: combine([...pages.values()]) });
       };
-      void follow(PATH, params, stop.signal, update, version === undefined ? POLL_INTERVAL : POLL_INTERVAL_WITH_VERSION);
+      void follow(PATH, params, signal, update, version === undefined ? POLL_INTERVAL : POLL_INTERVAL_WITH_VERSION);
     }
-    return () => stop.abort();
-  }, [key, count, stale, reloads]);
-  return live;
+  };
+  return useWatched([dc, queries], watch, JSON.stringify([count, reloads]));
 }

@@ -9,6 +9,18 @@ export function parseExact(text: string): unknown {
   return JSON.parse(text, (_, value: unknown, { source = "" }: { source?: string } = {}) => (isRounded(value) && /^-?\d+$/.test(source) ? BigInt(source) : value));
 }
 
+/** Returns the place of the syntax error in a JSON text, as far as the browser reports it; `undefined` if the text is valid. */
+export function jsonMistake(text: string): string | undefined {
+  try {
+    JSON.parse(text);
+    return undefined;
+  } catch (error) {
+    const { message } = error as Error;
+    const place = /line \d+ column \d+/.exec(message)?.[0].replace(" column", ", column") ?? /".*"/s.exec(message)?.[0].replace(/\s+/g, " ");
+    return `Not valid JSON${place ? ` near ${place}` : ""}. Check the quotes, commas and brackets.`;
+  }
+}
+
 /** Encodes a value that can contain a `bigint`. */
 export function stringify(value: unknown, indent?: number): string {
   return JSON.stringify(value, (_, item: unknown) => (typeof item === "bigint" && rawJSON ? rawJSON(String(item)) : item), indent);

@@ -1,12 +1,18 @@
 // KV operations over the HTTP API. Every write checks the index, so that concurrent changes are not overwritten.
 
-import { agentNow, agentTime, ApiError, bytes, get, latest, write } from "./api";
+import { changedMeanwhile, type Plan } from "./action";
+import { agentTime, ApiError, bytes, get, latest, type Params, write } from "./api";
 import { fromBase64 } from "./bytes";
+import { countMistake } from "./input";
 import { parseExact, requireExact } from "./json";
+import { request } from "./live";
 import type { KvEntry } from "./schema";
+import { isTooLarge, transact } from "./txn";
 import type { Having } from "./types";
 
 type Flags = number | bigint;
+
+export const FLAGS_MAX = 2n ** 64n - 1n;
 
 export type Entry = Having<Omit<KvEntry, "Flags">, "Key" | "LockIndex" | "ModifyIndex"> & { Flags: Flags };
 
@@ -24,7 +30,7 @@ export async function read(dc: string, key: string): Promise<Entry | undefined> 
 }
 
 /** Returns the TTL with which a key that is written at `now`, in milliseconds since 1970, expires at a time. */
-const ttlUntil = (expireTime: string, now: number) => `${Math.max(1, Math.floor((Date.parse(expireTime) - now) / 1000))}s`;
+export const ttlUntil = (expireTime: string, now: number) => `${Math.max(1, Math.floor((Date.parse(expireTime) - now) / 1000))}s`;
 
 /**
  * Writes the key if its index is still `index` (0: if it does not exist). Returns whether it was written.
@@ -42,38 +48,44 @@ export async function removeIf(dc: string, key: string, index: number): Promise<
   return write<boolean>("DELETE", kvPath(key), { dc, cas: index });
 }
 
-/** Releases the lock of a key and keeps its value, if neither has changed in the meantime. */
-export async function release(dc: string, entry: Entry): Promise<void> {
-  const { Key, Value, Flags, Session, ModifyIndex } = entry;
-  await write("PUT", "/v1/txn", { dc }, [
-    { KV: { Verb: "check-index", Key, Index: ModifyIndex } },
-    { KV: { Verb: "unlock", Key, Value: Value ?? "", Flags, Session } },
-  ]);
+/** Plans the release of the lock that `seen` has. The value, the flags and the expiration time stay. */
+export function planRelease(dc: string, seen: Entry): Plan {
+  const { Key, Session, LockIndex } = seen;
+  const run = async () => {
+    // A holder can write its key at any time, for example as a heartbeat. The lock is still the same.
+    const now = await read(dc, Key);
+    const stale = changedMeanwhile(`The lock on ${Key}`);
+    if (!now || now.Session !== Session || now.LockIndex !== LockIndex || now.CreateIndex !== seen.CreateIndex) throw stale;
+    const content = { Key, Value: now.Value ?? "", Flags: now.Flags };
+    // An unlock takes no TTL, so a second write restores it.
+    const expiry = now.ExpireTime ? [{ KV: { Verb: "set", ...content, TTL: ttlUntil(now.ExpireTime, await agentTime()) } }] : [];
+    const operations = [{ KV: { Verb: "check-index", Key, Index: now.ModifyIndex } }, { KV: { Verb: "unlock", ...content, Session } }, ...expiry];
+    await transact(dc, operations, stale).catch((error: unknown) => {
+      throw isTooLarge(error) ? new Error(`The value of ${Key} is too large for a transaction. Raise limits.txn_max_req_len, or invalidate the session.`) : error;
+    });
+  };
+  const question = `This releases the lock of session ${Session} on ${Key}, and keeps the value. The holder is not notified and may continue as if it held the lock.`;
+  return { question, run, done: "The lock was released." };
 }
 
-const LOCKS_AT_ONCE = 200;
+const KEYS_AT_ONCE = 500;
 
-/** Returns the locked keys below a prefix. They are read in pages to limit memory usage. */
-export async function locked(dc: string, prefix: string): Promise<Entry[]> {
-  const found: Entry[] = [];
+/** Returns a part of each key below a prefix. The keys are read in pages to limit memory usage. */
+export async function scan<T>(dc: string, prefix: string, params: Params, part: (entry: Entry) => T, signal = new AbortController().signal): Promise<T[]> {
+  const found: T[] = [];
   let after: string | undefined;
   for (;;) {
-    const rows: Entry[] = await get<Entry[]>(kvPath(prefix), { dc, recurse: true, locked: true, limit: LOCKS_AT_ONCE, after }).then(
-      ({ data }) => data,
-      (error: unknown) => {
-        if (error instanceof ApiError && error.missing) return [];
-        throw error;
-      },
-    );
-    found.push(...rows.filter((entry) => entry.Session));
+    const rows: Entry[] = (await request<Entry[] | null>(kvPath(prefix), { ...params, dc, recurse: true, limit: KEYS_AT_ONCE, after }, signal)).data ?? [];
+    for (const row of rows) found.push(part(row));
     // A server without pagination returns all keys at once.
-    if (rows.length !== LOCKS_AT_ONCE) return found;
+    if (rows.length !== KEYS_AT_ONCE) return found;
     after = rows.at(-1)?.Key;
   }
 }
 
-export async function removeTree(dc: string, prefix: string): Promise<void> {
-  await write("DELETE", kvPath(prefix), { dc, recurse: true });
+/** Returns the locked keys below a prefix, without their values. */
+export async function locked(dc: string, prefix: string, signal?: AbortSignal): Promise<Entry[]> {
+  return (await scan(dc, prefix, { locked: true }, ({ Value: _, ...entry }) => entry, signal)).filter((entry) => entry.Session);
 }
 
 /** A key in the format of `consul kv export`. */
@@ -100,8 +112,8 @@ export function parseExport(text: string): Exported[] {
   let data: unknown;
   try {
     data = parseExact(text);
-  } catch (error) {
-    throw new Error(`Invalid JSON: ${(error as Error).message}`);
+  } catch {
+    throw new Error("This file is not an export of `consul kv export`: it is not valid JSON.");
   }
   if (!Array.isArray(data)) throw new Error("This file is not an export of `consul kv export`: it must contain a list.");
   return data.map((row: unknown, at) => {
@@ -114,26 +126,7 @@ export function parseExport(text: string): Exported[] {
       throw new Error(`The value of ${key} is not base64.`);
     }
     if (expire_time && Number.isNaN(Date.parse(expire_time))) throw new Error(`The expiration of ${key} is not a time.`);
-    return { key, flags: typeof flags === "number" || typeof flags === "bigint" ? flags : 0, value: value ?? "", expire_time };
+    if (typeof flags === "string" || countMistake(String(flags ?? 0), FLAGS_MAX)) throw new Error(`The flags of ${key} are not a whole number from 0 to ${FLAGS_MAX}.`);
+    return { key, flags: flags ?? 0, value: value ?? "", expire_time };
   });
-}
-
-const OPERATIONS = 64;
-const BYTES = 300_000;
-
-/** Writes the entries in transactions of up to 64 operations, and reports the progress after each. */
-export async function importAll(dc: string, entries: Exported[], progress: (done: number) => void): Promise<void> {
-  let from = 0;
-  while (from < entries.length) {
-    let to = from;
-    let bytes = 0;
-    while (to < entries.length && to - from < OPERATIONS && (to === from || bytes + (entries[to]?.value.length ?? 0) < BYTES)) {
-      bytes += entries[to]?.value.length ?? 0;
-      to++;
-    }
-    const operations = entries.slice(from, to).map((e) => ({ KV: { Verb: "set", Key: e.key, Value: e.value, Flags: e.flags, TTL: e.expire_time ? ttlUntil(e.expire_time, agentNow()) : undefined } }));
-    await write("PUT", "/v1/txn", { dc }, operations);
-    from = to;
-    progress(from);
-  }
 }

@@ -2,8 +2,10 @@
 
 import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
+import { pendingAction } from "./action";
 import { fromConsul, withoutScope } from "./consul-links";
 import { settings } from "./settings";
+import { mayLeave } from "./unsaved";
 
 export interface Route {
   datacenter: string;
@@ -39,17 +41,42 @@ export function link(datacenter: string, path: string[], query: Record<string, s
 }
 
 const MOVED = "concord:moved";
-let guard: (() => boolean) | undefined;
+/** Times in milliseconds. Browsers limit how often a page may change its URL. */
+const REMEMBER_DELAY = 300;
+const RESTORE_TIMEOUT = 10_000;
+let remembered: Record<string, string> = {};
+let rememberTimer = 0;
+let restoring = new AbortController();
 
-/** Calls `mayLeave` before the page is left, while a form has unsaved changes. */
-export function guardLeaving(mayLeave: (() => boolean) | undefined): void {
-  guard = mayLeave;
+/** Writes the parameters of `remember` and the scroll position into the current entry of the browser's history. */
+function storePlace(): void {
+  clearTimeout(rememberTimer);
+  const url = new URL(location.href);
+  for (const [name, value] of Object.entries(remembered)) {
+    if (value) url.searchParams.set(name, value);
+    else url.searchParams.delete(name);
+  }
+  remembered = {};
+  history.replaceState({ top: scrollY }, "", url);
+}
+
+/** Scrolls to the stored position as soon as the page is long enough. The browser would do that before a list is loaded. */
+function restorePlace(): void {
+  const { top = 0 } = (history.state ?? {}) as { top?: number };
+  restoring.abort();
+  restoring = new AbortController();
+  const signal = AbortSignal.any([restoring.signal, AbortSignal.timeout(RESTORE_TIMEOUT)]);
+  const observer = new ResizeObserver(() => scrollTo(0, top));
+  observer.observe(document.body);
+  signal.addEventListener("abort", () => observer.disconnect());
+  for (const input of ["wheel", "pointerdown", "keydown"]) addEventListener(input, () => restoring.abort(), { signal });
 }
 
 /** Opens a page. Returns false if the user stays because of unsaved changes. */
 export function go(href: string, replace = false): boolean {
-  if (guard && !guard()) return false;
-  guard = undefined;
+  if (!mayLeave()) return false;
+  restoring.abort();
+  storePlace();
   if (replace) history.replaceState(null, "", href);
   else history.pushState(null, "", href);
   dispatchEvent(new Event(MOVED));
@@ -59,12 +86,9 @@ export function go(href: string, replace = false): boolean {
 
 /** Stores parameters in the URL, so that they survive navigation and can be shared. Empty ones are removed. */
 export function remember(query: Record<string, string>): void {
-  const url = new URL(location.href);
-  for (const [name, value] of Object.entries(query)) {
-    if (value) url.searchParams.set(name, value);
-    else url.searchParams.delete(name);
-  }
-  if (url.href !== location.href) history.replaceState(null, "", url);
+  Object.assign(remembered, query);
+  clearTimeout(rememberTimer);
+  rememberTimer = window.setTimeout(storePlace, REMEMBER_DELAY);
 }
 
 /** Returns the current place and follows the browser's navigation. */
@@ -78,10 +102,14 @@ export function useRoute(): Route {
     };
     // The browser has already navigated back; this restores the URL if the user stays.
     const back = () => {
-      if (guard && !guard()) return history.pushState(null, "", last);
-      guard = undefined;
+      if (!mayLeave()) return history.pushState(null, "", last);
+      remembered = {};
+      clearTimeout(rememberTimer);
+      pendingAction.set(undefined);
+      restorePlace();
       return follow();
     };
+    history.scrollRestoration = "manual";
     addEventListener("popstate", back);
     addEventListener(MOVED, follow);
     return () => {

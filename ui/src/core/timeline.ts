@@ -55,6 +55,12 @@ export interface Period {
   until: number;
 }
 
+/** Returns the period before an election in which the datacenter may have had no leader, so that no check could change. */
+export function outageBefore(change: Change): Period[] {
+  const from = Date.parse(/^no write since (.+)/.exec(change.Detail ?? "")?.[1] ?? "");
+  return change.Kind === "leader" && from > 0 ? [{ from, until: timeOf(change) }] : [];
+}
+
 /** Returns the periods in which checks may have changed without an entry. A restore is such a period without a length. */
 export function blindPeriods({ changes, gaps, next }: History): Period[] {
   const oldest = changes.at(-1);
@@ -82,15 +88,19 @@ export interface Segment extends Period {
   change: Change | undefined;
 }
 
-/** Divides a period by the worst state of the tracks. While the first track is absent, the others do not count. */
-export function segmentsOf(tracks: Track[], blind: Period[], period: Period): Segment[] {
+/**
+ * Divides a period by the worst state of the tracks. While the first track is absent, the others do not count.
+ * During `outages`, no status could be written, so a good one is unknown.
+ */
+export function segmentsOf(tracks: Track[], blind: Period[], period: Period, outages: Period[] = []): Segment[] {
   const changes = tracks.flatMap((track) => track.changes);
-  const times = [...changes.map(timeOf), ...blind.flatMap(({ from, until }) => [from, until])];
+  const times = [...changes.map(timeOf), ...[...blind, ...outages].flatMap(({ from, until }) => [from, until])];
   const starts = [period.from, ...new Set(times.filter((time) => time > period.from && time < period.until))].sort((a, b) => a - b);
   const segments: Segment[] = [];
   starts.forEach((from, at) => {
     const until = starts[at + 1] ?? period.until;
     const states = tracks.map((track) => stateAt(track, (from + until) / 2, blind));
+    if (outages.some((outage) => outage.from <= from && from < outage.until)) states.push("unknown");
     const state = (states[0] !== "absent" && STATES.findLast((one) => states.includes(one))) || "absent";
     const last = segments.at(-1);
     if (last?.state === state) last.until = until;

@@ -58,7 +58,7 @@ export function Access({ route }: { route: Route }) {
       {section === "policies" && <Policies route={route} />}
       {section === "roles" && <Roles route={route} />}
       {section === "methods" && <Methods route={route} />}
-      {section === "explain" && <Explain />}
+      {section === "explain" && <Explain dc={dc} />}
     </Page>
   );
 }

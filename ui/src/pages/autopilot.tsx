@@ -1,52 +1,64 @@
 // Autopilot settings.
 
-import { ApiError, latest, write } from "../core/api";
-import { useOnce } from "../core/live";
+import { changedMeanwhile } from "../core/action";
+import { get, write } from "../core/api";
+import { countMistake, durationMistake } from "../core/input";
+import { mapped, usePolledPath } from "../core/live";
 import type { AutopilotConfig } from "../core/schema";
 import { useDraft } from "../components/draft";
-import { ActionButton, Card, TextField } from "../components/common";
+import { ActionButton, Await, Card, TextField } from "../components/common";
 
 type Config = Required<AutopilotConfig>;
+
+/** The configuration with its numbers as they are typed. */
+type Fields = Omit<Config, "MaxTrailingLogs" | "MinQuorum"> & { MaxTrailingLogs: string; MinQuorum: string };
+
+const fieldsOf = (config: Config): Fields => ({ ...config, MaxTrailingLogs: String(config.MaxTrailingLogs), MinQuorum: String(config.MinQuorum) });
 
 const PATH = "/v1/operator/autopilot/configuration";
 
 export function AutopilotSettings({ dc }: { dc: string }) {
-  const live = useOnce<Config>(PATH, { dc }, undefined);
-  return live.data ? <Form dc={dc} found={live.data} /> : null;
+  const live = mapped(usePolledPath<Config>(PATH, { dc }, 5_000), fieldsOf);
+  return (
+    <Card title="Autopilot settings">
+      <Await live={live}>{(found) => <Form dc={dc} found={found} />}</Await>
+    </Card>
+  );
 }
 
-function Form({ dc, found }: { dc: string; found: Config }) {
-  const read = () => latest<Config>(PATH, dc);
+function Form({ dc, found }: { dc: string; found: Fields }) {
+  const read = () => get<Config>(PATH, { dc }).then(({ data }) => fieldsOf(data));
   const draft = useDraft("configuration", found, read);
   const { value, set } = draft;
   const save = () =>
     draft.save(async (merged) => {
-      if ([merged.MaxTrailingLogs, merged.MinQuorum].some(Number.isNaN)) throw new Error("Max trailing logs and min quorum must be numbers.");
-      if (!(await write<boolean>("PUT", PATH, { dc, cas: merged.ModifyIndex }, merged))) {
-        throw new ApiError(409, "The configuration was changed in the meantime. Nothing was written; try again.");
-      }
-      return (await read()) ?? merged;
+      const body = { ...merged, MaxTrailingLogs: Number(merged.MaxTrailingLogs), MinQuorum: Number(merged.MinQuorum) };
+      if (!(await write<boolean>("PUT", PATH, { dc, cas: merged.ModifyIndex }, body))) throw changedMeanwhile("The configuration");
+      return read();
     });
+  const input = (name: "LastContactThreshold" | "MaxTrailingLogs" | "ServerStabilizationTime" | "MinQuorum", check: (text: string) => string | undefined) => ({
+    value: String(value[name]),
+    mistake: check(String(value[name])),
+    onInput: (text: string) => set({ [name]: text.trim() }),
+  });
   return (
-    <Card title="Autopilot settings">
-      <form onSubmit={(event) => event.preventDefault()}>
-        <label class="inline">
-          <input type="checkbox" checked={value.CleanupDeadServers} onChange={() => set({ CleanupDeadServers: !value.CleanupDeadServers })} />
-          Remove dead servers when new ones join
-        </label>
-        <div class="fields">
-          <TextField label="Last contact threshold" hint="Time without contact after which a server is unhealthy." value={String(value.LastContactThreshold)} onInput={(text) => set({ LastContactThreshold: text })} />
-          <TextField label="Max trailing logs" hint="Maximum number of log entries that a healthy server can lag behind." value={String(value.MaxTrailingLogs)} onInput={(text) => set({ MaxTrailingLogs: Number(text) })} />
-          <TextField label="Server stabilization time" hint="Time for which a new server must be healthy before it can vote." value={String(value.ServerStabilizationTime)} onInput={(text) => set({ ServerStabilizationTime: text })} />
-          <TextField label="Min quorum" hint="Minimum number of servers to keep; 0 disables the limit." value={String(value.MinQuorum)} onInput={(text) => set({ MinQuorum: Number(text) })} />
-        </div>
-        <div class="actions">
-          <ActionButton disabled={!draft.isEdited} run={save}>
-            Save
-          </ActionButton>
-        </div>
-        {draft.conflict}
-      </form>
-    </Card>
+    <form onSubmit={(event) => event.preventDefault()}>
+      <label class="inline">
+        <input type="checkbox" checked={value.CleanupDeadServers} onChange={() => set({ CleanupDeadServers: !value.CleanupDeadServers })} />
+        Remove dead servers when new ones join
+      </label>
+      <div class="fields">
+        <TextField label="Last contact threshold" hint="Time without contact after which a server is unhealthy." {...input("LastContactThreshold", durationMistake)} />
+        <TextField label="Max trailing logs" hint="Maximum number of log entries that a healthy server can lag behind." {...input("MaxTrailingLogs", countMistake)} />
+        <TextField label="Server stabilization time" hint="Time for which a new server must be healthy before it can vote." {...input("ServerStabilizationTime", durationMistake)} />
+        <TextField label="Min quorum" hint="Minimum number of servers to keep; 0 disables the limit." {...input("MinQuorum", countMistake)} />
+      </div>
+      <div class="actions">
+        <ActionButton validates disabled={!draft.isEdited} run={save}>
+          Save
+        </ActionButton>
+      </div>
+      {draft.conflict}
+    </form>
   );
 }

@@ -7,7 +7,7 @@ import { span, when } from "../core/time";
 import { Browse, compare } from "../components/browse";
 import { Row } from "../components/list";
 import { Health, type Status } from "../components/status";
-import { Card, Facts } from "../components/common";
+import { Card, Facts, Known } from "../components/common";
 
 type Root = Required<CaRoot>;
 
@@ -33,13 +33,16 @@ function Left({ time }: { time: number }) {
 export function Certificates({ route }: { route: Route }) {
   const live = useLive<{ Roots: Root[] | null; TrustDomain: string }>("/v1/connect/ca/roots", { dc: route.datacenter });
   const metrics = useLive<Metrics>("/v1/agent/metrics", {}, EVERY);
-  const own = metrics.data?.Gauges.find((gauge) => gauge.Name.endsWith(GAUGE))?.Value;
+  const own = ({ Gauges }: Metrics) => {
+    const seconds = Gauges.find((gauge) => gauge.Name.endsWith(GAUGE))?.Value;
+    return seconds === undefined ? "none: the agent reports no certificate" : <Left time={seconds * 1000} />;
+  };
   return (
     <>
       <Card>
         <Facts
           facts={[
-            ["Certificate of this agent", own === undefined ? "none: RPC and HTTP are not encrypted" : <Left time={own * 1000} />],
+            ["Certificate of this agent", <Known live={metrics} permission="agent:read">{own}</Known>],
             ["Trust domain", live.data?.TrustDomain || "—"],
           ]}
         />

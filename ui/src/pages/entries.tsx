@@ -2,21 +2,22 @@
 
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
+import { changedMeanwhile } from "../core/action";
 import { ApiError, latestInPrimary, segment, write } from "../core/api";
-import { parseExact, stringify } from "../core/json";
+import { jsonMistake, parseExact, stringify } from "../core/json";
 import { useLive } from "../core/live";
-import { go, guardLeaving, link, Link, type Route } from "../core/router";
+import { go, link, Link, type Route } from "../core/router";
 import type { Entry } from "../core/schema";
 import type { Having } from "../core/types";
+import { discardUnsaved, useUnsaved } from "../core/unsaved";
 import { Browse, compare } from "../components/browse";
 import { ObjectChanges } from "../components/changes";
 import { Editor } from "../components/code";
 import { Row } from "../components/list";
 import { notify } from "../components/notifications";
-import { Remove } from "../components/remove";
+import { ConfirmButton } from "../components/action";
 import { ActionButton, Await, Empty, Field, Page, Select } from "../components/common";
-import { Conflict } from "../components/conflict";
-import { useGuard } from "../components/draft";
+import { ChangedMeanwhile, Conflict } from "../components/conflict";
 
 type ConfigEntry = Having<Pick<Entry, "Name" | "CreateIndex" | "ModifyIndex">, "Name"> & { Kind: string };
 
@@ -70,13 +71,14 @@ function EntryList({ dc, kind, create }: { dc: string; kind: string; create: Com
   // A token may read only some kinds, and Consul may know only some during a migration.
   const answered = lists.filter((list) => !(list.error instanceof ApiError && [400, 403].includes(list.error.status)));
   const relevant = answered.length > 0 ? answered : lists;
-  const error = relevant.find((list) => list.error !== undefined)?.error;
+  const { data: _, ...state } = relevant.find((list) => list.error !== undefined) ?? relevant.find((list) => list.outdatedSince !== undefined) ?? {};
+  const hidden = ALL_KINDS.filter((_kind, at) => !kind && lists[at] && !relevant.includes(lists[at]));
   const isComplete = relevant.every((list) => list.data !== undefined);
   const byName = (a: ConfigEntry, b: ConfigEntry) => compare(nameOf(a), nameOf(b)) || compare(a.Kind, b.Kind);
   return (
     <Browse
       nouns="entries"
-      live={{ error, ...(isComplete && { data: relevant.flatMap((list) => list.data ?? []) }) }}
+      live={{ ...state, isPartial: lists.some((list) => list.isPartial), ...(isComplete && { data: relevant.flatMap((list) => list.data ?? []) }) }}
       keyOf={(e) => `${e.Kind}/${nameOf(e)}`}
       texts={(e) => [nameOf(e), kind ? undefined : e.Kind]}
       orders={[
@@ -89,6 +91,7 @@ function EntryList({ dc, kind, create }: { dc: string; kind: string; create: Com
           {create}
         </>
       }
+      actions={hidden.length > 0 && <span class="dim">Not readable, and not listed: {hidden.join(", ")}.</span>}
       height={48}
       row={(e) => <Row href={link(dc, ["config", e.Kind, nameOf(e)])} title={nameOf(e)} end={kind ? `index ${e.ModifyIndex}` : e.Kind} />}
     />
@@ -126,10 +129,9 @@ const pathOf = (entry: ConfigEntry) => `/v1/config/${segment(entry.Kind)}/${segm
 function Form({ route, found, isNew }: { route: Route; found: ConfigEntry; isNew: boolean }) {
   const dc = route.datacenter;
   // Text of the stored version that a write may replace; `null` if the entry must not exist.
-  const [base, setBase] = useState(isNew ? null : textOf(found));
-  const [text, setText] = useState(textOf(found));
+  const stored = textOf(found);
+  const [{ base, text }, update] = useUnsaved("entry", { base: isNew ? null : stored, text: stored }, (state) => state.text !== (state.base ?? stored));
   const [theirs, setTheirs] = useState<ConfigEntry | null | undefined>();
-  useGuard(text !== (base ?? textOf(found)));
   /** Runs a check-and-set if the entry still has the text `base`, and shows the conflict otherwise. */
   const ifUnchanged = async (entry: ConfigEntry, change: (cas: number) => Promise<boolean>) => {
     const now = await latestInPrimary<ConfigEntry>(pathOf(entry), dc);
@@ -139,38 +141,38 @@ function Form({ route, found, isNew }: { route: Route; found: ConfigEntry; isNew
     return false;
   };
   const save = async () => {
-    let body: ConfigEntry;
-    try {
-      body = parseExact(text) as ConfigEntry;
-    } catch (error) {
-      throw new ApiError(0, `Invalid JSON: ${(error as Error).message}`);
-    }
-    if (!body.Kind || !nameOf(body)) throw new ApiError(0, "Enter the Kind and the Name of the entry.");
+    const mistake = jsonMistake(text);
+    if (mistake) throw new Error(`Entry as JSON: ${mistake}`);
+    const body = (parseExact(text) ?? {}) as ConfigEntry;
+    if (![body.Kind, nameOf(body)].every((name) => name && typeof name === "string")) throw new Error("Enter the Kind and the Name of the entry, as strings in one object.");
     if (!isNew && pathOf(body) !== pathOf(found)) throw new ApiError(0, "Kind and Name cannot be changed. Create a new entry instead.");
     if (!(await ifUnchanged(body, (cas) => write("PUT", "/v1/config", { dc, cas }, body)))) return;
-    guardLeaving(undefined);
+    discardUnsaved();
     notify("The entry was saved.");
     go(link(dc, ["config"], { kind: found.Kind }));
   };
   return (
     <form onSubmit={(event) => event.preventDefault()}>
-      <Field label="Entry as JSON">{(id) => <Editor id={id} value={text} language="json" onInput={setText} rows={16} />}</Field>
+      {!isNew && base !== stored && <ChangedMeanwhile noun="entry" onUpdate={text === base ? () => update({ base: stored, text: stored }) : undefined} />}
+      <Field label="Entry as JSON">{(id) => <Editor id={id} value={text} language="json" onInput={(next) => update({ text: next })} rows={16} />}</Field>
       <div class="actions">
         <ActionButton kind="primary" run={save}>
           Save
         </ActionButton>
         {!isNew && (
-          <Remove
+          <ConfirmButton
             verb="Delete"
-            question={`This deletes ${found.Kind} ${nameOf(found)}.`}
-            run={async () => {
-              if (!(await ifUnchanged(found, (cas) => write("DELETE", pathOf(found), { dc, cas })))) {
-                throw new ApiError(409, "The entry was changed in the meantime. Review it before you delete it.");
-              }
-              guardLeaving(undefined);
-              go(link(dc, ["config"], { kind: found.Kind }));
+            plan={{
+              question: `This deletes ${found.Kind} ${nameOf(found)}.`,
+              run: async () => {
+                if (!(await ifUnchanged(found, (cas) => write("DELETE", pathOf(found), { dc, cas })))) {
+                  throw changedMeanwhile("The entry");
+                }
+                discardUnsaved();
+                go(link(dc, ["config"], { kind: found.Kind }));
+              },
+              done: "The entry was deleted.",
             }}
-            done="The entry was deleted."
           />
         )}
       </div>
@@ -180,9 +182,9 @@ function Form({ route, found, isNew }: { route: Route; found: ConfigEntry; isNew
           base={base ?? ""}
           mine={text}
           theirs={theirs && textOf(theirs)}
-          onSettle={(merged, over) => {
-            setBase(over);
-            setText(merged);
+          onSettle={(choice) => {
+            const other = theirs && textOf(theirs);
+            update({ base: other, text: choice === "theirs" && other ? other : text });
             setTheirs(undefined);
           }}
           onBack={() => setTheirs(undefined)}

@@ -1,13 +1,13 @@
 // Previous versions of a key, if the servers keep them, with an option to restore one.
 
 import { useState } from "preact/hooks";
-import { ApiError } from "../core/api";
+import { changedMeanwhile } from "../core/action";
 import { asText, fromBase64, size } from "../core/bytes";
 import { type Entry, kvPath, putIf } from "../core/kv";
-import { useOnce } from "../core/live";
+import { usePolledPath } from "../core/live";
 import type { Route } from "../core/router";
 import { when } from "../core/time";
-import { ActionButton, Card } from "../components/common";
+import { ActionButton, Await, Card } from "../components/common";
 import { Changes } from "../components/conflict";
 
 interface Version extends Entry {
@@ -15,22 +15,21 @@ interface Version extends Entry {
 }
 
 export function History({ route, name, now }: { route: Route; name: string; now: Entry | undefined }) {
-  const live = useOnce<Version[]>(kvPath(name), { dc: route.datacenter, history: true }, now?.ModifyIndex);
-  const past = (live.data ?? []).filter((version) => version.ModifyIndex !== now?.ModifyIndex);
+  const live = usePolledPath<Version[]>(kvPath(name), { dc: route.datacenter, history: true }, 60_000, now?.ModifyIndex);
+  const none = (
+    <p class="dim">
+      There are no past versions. Set <code>limits.kv_history_versions</code> on the servers to keep them.
+    </p>
+  );
+  const list = (versions: Version[]) => {
+    const past = versions.filter((version) => version.ModifyIndex !== now?.ModifyIndex);
+    return past.length === 0 ? none : <ul class="rows">{past.map((version) => <Past key={version.ModifyIndex} route={route} name={name} now={now} version={version} />)}</ul>;
+  };
   return (
     <Card title="Past versions">
-      {past.length === 0 && (
-        <p class="dim">
-          There are no past versions. Set <code>limits.kv_history_versions</code> on the servers to keep them.
-        </p>
-      )}
-      {past.length > 0 && (
-        <ul class="rows">
-          {past.map((version) => (
-            <Past key={version.ModifyIndex} route={route} name={name} now={now} version={version} />
-          ))}
-        </ul>
-      )}
+      <Await live={live} gone={none}>
+        {list}
+      </Await>
     </Card>
   );
 }
@@ -42,7 +41,7 @@ function Past({ route, name, now, version }: { route: Route; name: string; now: 
   const current = now ? asText(fromBase64(now.Value)) : "";
   const restoreVersion = async () => {
     const done = await putIf(route.datacenter, name, data, version.Flags, now?.ModifyIndex ?? 0, now?.ExpireTime);
-    if (!done) throw new ApiError(409, "The key was changed in the meantime. Review it before you try again.");
+    if (!done) throw changedMeanwhile("The key");
   };
   return (
     <li>

@@ -1,11 +1,14 @@
 // A service instance: checks with their output, sidecars, timeline, addresses, metadata and upstreams.
 
-import { segment, write } from "../core/api";
-import { mapped, useLive } from "../core/live";
+import { followedBy } from "../core/action";
+import { segment } from "../core/api";
+import { mapped, onlyCurrent, useLive } from "../core/live";
+import { planDeregistration } from "../core/owner";
 import { go, link, Link, type Route } from "../core/router";
 import type { ServiceHealth } from "../core/schema";
 import { Checks } from "../components/checks";
-import { Remove } from "../components/remove";
+import { ConfirmButton } from "../components/action";
+import { Maintenance } from "../components/maintenance";
 import { Sources, sourcesOf } from "../components/source";
 import { Health, overrides, worst } from "../components/status";
 import { Tabs } from "../components/tabs";
@@ -28,13 +31,10 @@ export function InstancePage({ route, name, node, id }: Props) {
   const here = live.data;
   const proxies = useSidecars(dc, name).data ?? [];
   const sidecars = here ? sidecarsOf(here, proxies) : [];
-  const health = useLive<ServiceHealth[]>("/v1/internal/ui/service-health", { dc, name }).data ?? [];
-  const override = overrides(health)(node, id);
+  const health = onlyCurrent(useLive<ServiceHealth[]>("/v1/internal/ui/service-health", { dc, name })).data;
+  const override = overrides(health ?? [])(node, id);
   const timeline = (parts: Instance[]) => <InstanceTimeline dc={dc} name={name} node={node} id={id} parts={parts} />;
-  const deregister = async () => {
-    await write("PUT", "/v1/catalog/deregister", { dc }, { Datacenter: dc, Node: node, ServiceID: id });
-    go(link(dc, ["services", name]));
-  };
+  const deregistration = async (instance: Instance) => followedBy(await planDeregistration(dc, instance), () => go(link(dc, ["services", name])));
   return (
     <Page
       title={id}
@@ -45,19 +45,17 @@ export function InstancePage({ route, name, node, id }: Props) {
       badges={
         here && (
           <>
-            {override ? <Health {...override} /> : <Health status={worst(here.Checks)} />}
+            {override ? <Health {...override} /> : health && <Health status={worst(here.Checks)} />}
             <Sources sources={sourcesOf(here.Service)} />
           </>
         )
       }
       actions={
         here && (
-          <Remove
-            verb="Deregister"
-            question={`This removes ${id} from the catalog. If it is still registered with the agent on ${node}, it will return within a minute; deregister it there instead.`}
-            run={deregister}
-            done={`${id} was deregistered.`}
-          />
+          <>
+            <Maintenance dc={dc} subject={here} />
+            <ConfirmButton verb="Deregister" plan={() => deregistration(here)} />
+          </>
         )
       }
     >

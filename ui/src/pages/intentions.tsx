@@ -1,9 +1,9 @@
 // Intentions between services.
 
 import { useState } from "preact/hooks";
-import { get, segment } from "../core/api";
+import { segment } from "../core/api";
 import { identity, readSource, replaceSource, sourceOf } from "../core/intentions";
-import { mapped, useLive } from "../core/live";
+import { mapped, onlyCurrent, useLive } from "../core/live";
 import { go, link, Link, type Route } from "../core/router";
 import type { AccessVerdict } from "../core/schema";
 import type { Intention } from "../core/types";
@@ -12,7 +12,7 @@ import { ObjectChanges } from "../components/changes";
 import { Row } from "../components/list";
 import { useDraft } from "../components/draft";
 import { ActionChip, actionOf, intentionLink, intentionTitle, Verdict } from "../components/intention";
-import { Remove } from "../components/remove";
+import { ConfirmButton } from "../components/action";
 import { Tabs } from "../components/tabs";
 import { ActionButton, Await, Page, plural, Select, TextField } from "../components/common";
 import { ACTIONS, HttpRules, NEW_RULE, requireComplete } from "./http-rules";
@@ -81,29 +81,22 @@ function Rules({ route }: { route: Route }) {
 function Check({ route }: { route: Route }) {
   const [source, setSource] = useState("");
   const [destination, setDestination] = useState("");
-  const [verdict, setVerdict] = useState<AccessVerdict | undefined>();
-  const request = async () => {
-    const { data } = await get<AccessVerdict>("/v1/internal/ui/access", { dc: route.datacenter, source, destination });
-    setVerdict(data);
-  };
+  const [isAsked, setAsked] = useState(false);
+  const live = onlyCurrent(useLive<AccessVerdict>(isAsked ? "/v1/internal/ui/access" : undefined, { dc: route.datacenter, source: source.trim(), destination: destination.trim() }));
   const change = (set: (value: string) => void) => (value: string) => {
     set(value);
-    setVerdict(undefined);
+    setAsked(false);
   };
   return (
     <form class="narrow" onSubmit={(event) => event.preventDefault()}>
       <TextField label="Source" hint="The service that opens the connection." value={source} onInput={change(setSource)} />
       <TextField label="Destination" hint="The service that accepts the connection." value={destination} onInput={change(setDestination)} />
       <div class="actions">
-        <ActionButton kind="primary" disabled={!source || !destination} run={request}>
+        <button type="submit" class="primary" disabled={!source.trim() || !destination.trim()} onClick={() => setAsked(true)}>
           Check
-        </ActionButton>
-        {verdict && (
-          <span role="status">
-            <Verdict dc={route.datacenter} verdict={verdict} prefix="The connection is " />
-          </span>
-        )}
+        </button>
       </div>
+      <div class="field" role="status">{isAsked && <Await live={live}>{(verdict) => <Verdict dc={route.datacenter} verdict={verdict} prefix="The connection is " />}</Await>}</div>
     </form>
   );
 }
@@ -171,14 +164,16 @@ function Form({ route, found, isNew }: { route: Route; found: Intention; isNew: 
           Save
         </ActionButton>
         {!isNew && (
-          <Remove
+          <ConfirmButton
             verb="Delete"
-            question={`This deletes the intention ${intentionTitle(found)}.`}
-            run={async () => {
-              await draft.remove((deleted) => replaceSource(dc, destination, deleted, null));
-              go(link(dc, ["intentions"]));
+            plan={{
+              question: `This deletes the intention ${intentionTitle(found)}.`,
+              run: async () => {
+                await draft.remove((deleted) => replaceSource(dc, destination, deleted, null));
+                go(link(dc, ["intentions"]));
+              },
+              done: "The intention was deleted.",
             }}
-            done="The intention was deleted."
           />
         )}
       </div>

@@ -1,20 +1,22 @@
 // A key: view and editor. Writes check the index that was read.
 
-import { useState } from "preact/hooks";
+import { useMemo, useState } from "preact/hooks";
+import { changedMeanwhile } from "../core/action";
 import { ApiError } from "../core/api";
-import { asHex, asText, download, fromBase64, fromText, size } from "../core/bytes";
+import { asHex, asText, download, fromBase64, fromText, size, toBase64 } from "../core/bytes";
 import { guess, LARGEST, type Language } from "../core/highlight";
-import { type Entry, kvPath, putIf, read, release, removeIf } from "../core/kv";
+import { countMistake } from "../core/input";
+import { type Entry, FLAGS_MAX, kvPath, planRelease, putIf, read, removeIf } from "../core/kv";
 import { useLive } from "../core/live";
-import { go, guardLeaving, link, Link, type Route } from "../core/router";
+import { go, link, Link, type Route } from "../core/router";
 import { when } from "../core/time";
+import { discardUnsaved, useUnsaved } from "../core/unsaved";
 import { ObjectChanges } from "../components/changes";
 import { Code, Editor } from "../components/code";
-import { useGuard } from "../components/draft";
 import { notify, notifyWithUndo } from "../components/notifications";
-import { Remove } from "../components/remove";
+import { ConfirmButton } from "../components/action";
 import { ActionButton, Await, Card, Empty, Facts, Field, Page, Problem, Select, TextField } from "../components/common";
-import { Conflict } from "../components/conflict";
+import { ChangedMeanwhile, Conflict } from "../components/conflict";
 import { History } from "./history";
 import { way } from "./kv";
 
@@ -43,9 +45,13 @@ export function KeyPage({ route, name }: { route: Route; name: string }) {
   const { path, error } = pathOf(name);
   const live = useLive<Entry[]>(path, { dc, times: true });
   const entry = live.data?.[0];
+  const stopEditing = () => {
+    discardUnsaved();
+    setEdits(undefined);
+  };
   const remove = async () => {
     if (!entry) return;
-    if (!(await removeIf(dc, name, entry.ModifyIndex))) throw new ApiError(409, "The key was changed in the meantime. Review it before you delete it.");
+    if (!(await removeIf(dc, name, entry.ModifyIndex))) throw changedMeanwhile("The key");
     go(link(dc, ["kv"], { prefix: parentOf(name) }));
     const back = async () => {
       if (!(await putIf(dc, name, fromBase64(entry.Value), entry.Flags, 0, entry.ExpireTime))) throw new ApiError(409, `The key ${name} was created again in the meantime and was not changed.`);
@@ -66,13 +72,13 @@ export function KeyPage({ route, name }: { route: Route; name: string }) {
             <ActionButton run={async () => download(name.split("/").pop() || "value", new Blob([fromBase64(entry.Value) as Uint8Array<ArrayBuffer>]))}>
               Download
             </ActionButton>
-            <Remove verb="Delete" question={`This deletes ${name}, unless it was changed in the meantime.`} run={remove} />
+            <ConfirmButton verb="Delete" plan={{ question: `This deletes ${name}${entry.Session ? " and its lock" : ""}, unless it was changed in the meantime.`, run: remove }} />
           </>
         )
       }
     >
       {error !== undefined && <Problem error={error} />}
-      {edits && <Edit route={route} entry={edits} onDone={() => setEdits(undefined)} />}
+      {edits && <Await live={live.data === undefined ? live : { ...live, data: [] }}>{() => <Edit route={route} entry={edits} now={entry} onDone={stopEditing} />}</Await>}
       {!edits && error === undefined && (
         <Await
           live={live}
@@ -97,12 +103,7 @@ function Lock({ route, entry }: { route: Route; entry: Entry }) {
       <span>
         Locked by session <Link href={link(route.datacenter, ["sessions"], { q: entry.Session })}>{entry.Session}</Link>
       </span>
-      <Remove
-        verb="Release"
-        question={`This releases the lock on ${entry.Key} and keeps the value. The holder is not notified and may continue as if it held the lock.`}
-        run={() => release(route.datacenter, entry)}
-        done="The lock was released."
-      />
+      <ConfirmButton verb="Release" plan={planRelease(route.datacenter, entry)} />
     </div>
   );
 }
@@ -153,45 +154,55 @@ function View({ route, entry }: { route: Route; entry: Entry }) {
   );
 }
 
-function Edit({ route, entry, onDone }: { route: Route; entry: Entry; onDone: () => void }) {
+const textOf = (entry: Entry) => asText(fromBase64(entry.Value));
+
+/** Returns all that a conflict must show of a version of a key. */
+function versionOf(entry: Entry): string {
+  const facts = [`Flags: ${entry.Flags}`, entry.Session && `Locked by: ${entry.Session}`, entry.ExpireTime && `Expires: ${when(entry.ExpireTime)}`];
+  return [...facts.filter(Boolean), "Value:", textOf(entry) ?? `(not text)\n${asHex(fromBase64(entry.Value))}`].join("\n");
+}
+
+/** `entry` is the version that the user has opened, and `now` the live one. */
+function Edit({ route, entry, now, onDone }: { route: Route; entry: Entry; now: Entry | undefined; onDone: () => void }) {
   const dc = route.datacenter;
-  const before = asText(fromBase64(entry.Value)) ?? "";
-  const [base, setBase] = useState({ text: before, index: entry.ModifyIndex, flags: entry.Flags, expires: entry.ExpireTime });
-  const [text, setText] = useState(before);
-  const [flags, setFlags] = useState(String(entry.Flags));
+  const before = useMemo(() => textOf(entry) ?? "", [entry]);
+  // `base` is the version that a write replaces. Its index is 0 if the key must not exist.
+  const [{ base, text, flags }, update] = useUnsaved("key", { base: entry, text: before, flags: String(entry.Flags) }, (state) => state.base !== entry || state.text !== before || state.flags !== String(entry.Flags));
   const [theirs, setTheirs] = useState<Entry | null | undefined>();
-  useGuard(text !== base.text);
+  const mine = (): Entry => ({ ...base, Value: toBase64(fromText(text)), Flags: BigInt(flags) });
   const save = async () => {
-    if (!/^\d*$/.test(flags)) throw new ApiError(0, "Flags must be a whole number, 0 or more.");
-    if (!(await putIf(dc, entry.Key, fromText(text), BigInt(flags), base.index, base.expires))) {
+    if (!(await putIf(dc, entry.Key, fromText(text), BigInt(flags), base.ModifyIndex, base.ExpireTime))) {
       setTheirs((await read(dc, entry.Key)) ?? null);
       return;
     }
     const back = async () => {
-      const now = await read(dc, entry.Key);
-      const isOurs = now && asText(fromBase64(now.Value)) === text;
-      if (!isOurs || !(await putIf(dc, entry.Key, fromText(base.text), base.flags, now.ModifyIndex, now.ExpireTime))) {
-        throw new ApiError(409, "The key was changed again in the meantime, so the change was not undone.");
-      }
+      const stored = await read(dc, entry.Key);
+      const isOurs = stored && (stored.Value ?? "") === mine().Value && BigInt(stored.Flags) === BigInt(flags);
+      const undo = (index: number) => (base.ModifyIndex === 0 ? removeIf(dc, entry.Key, index) : putIf(dc, entry.Key, fromBase64(base.Value), base.Flags, index, stored?.ExpireTime));
+      if (!isOurs || !(await undo(stored.ModifyIndex))) throw new ApiError(409, "The key was changed again in the meantime, so the change was not undone.");
     };
-    notifyWithUndo("Saved.", back, "The previous value was restored.");
+    notifyWithUndo("Saved.", back, base.ModifyIndex === 0 ? "The key was deleted again." : "The previous value was restored.");
     onDone();
   };
-  const settle = (merged: string, over: string | null) => {
-    if (theirs && flags === String(base.flags)) setFlags(String(theirs.Flags));
-    setBase({ text: over ?? "", index: theirs?.ModifyIndex ?? 0, flags: theirs?.Flags ?? base.flags, expires: theirs?.ExpireTime });
-    setText(merged);
+  const settle = (choice: "mine" | "theirs") => {
     setTheirs(undefined);
+    if (!theirs) return update({ base: { ...base, ModifyIndex: 0 } });
+    // Only what the user has edited replaces the other version.
+    const merged = { base: theirs, flags: choice === "mine" && flags !== String(base.Flags) ? flags : String(theirs.Flags) };
+    const value = choice === "mine" && text !== textOf(base) ? text : textOf(theirs);
+    if (value !== undefined) return update({ ...merged, text: value });
+    return choice === "theirs" ? onDone() : update(merged);
   };
   // A value that was JSON is still validated as JSON while it is incomplete.
   const was = guess(before, entry.Key);
   const language = was === "text" ? guess(text, entry.Key) : was;
   return (
     <form onSubmit={(event) => event.preventDefault()}>
-      <Field label="Value">{(id) => <Editor id={id} value={text} language={language} onInput={setText} rows={16} />}</Field>
-      <TextField label="Flags" hint="An application-defined number." value={flags} onInput={setFlags} />
+      {(now?.ModifyIndex ?? 0) !== base.ModifyIndex && <ChangedMeanwhile noun="key" />}
+      <Field label="Value">{(id) => <Editor id={id} value={text} language={language} onInput={(next) => update({ text: next })} rows={16} />}</Field>
+      <TextField label="Flags" hint="An application-defined number." value={flags} mistake={countMistake(flags, FLAGS_MAX)} onInput={(next) => update({ flags: next.trim() })} />
       <div class="actions">
-        <ActionButton kind="primary" run={save}>
+        <ActionButton validates kind="primary" run={save}>
           Save
         </ActionButton>
         <button type="button" onClick={onDone}>
@@ -201,9 +212,9 @@ function Edit({ route, entry, onDone }: { route: Route; entry: Entry; onDone: ()
       {theirs !== undefined && (
         <Conflict
           noun="key"
-          base={base.text}
-          mine={text}
-          theirs={theirs && asText(fromBase64(theirs.Value))}
+          base={versionOf(base)}
+          mine={versionOf(mine())}
+          theirs={theirs && versionOf(theirs)}
           onSettle={settle}
           onBack={() => setTheirs(undefined)}
         />
@@ -214,23 +225,22 @@ function Edit({ route, entry, onDone }: { route: Route; entry: Entry; onDone: ()
 
 export function NewKey({ route, prefix }: { route: Route; prefix: string }) {
   const dc = route.datacenter;
-  const [name, setName] = useState(prefix);
-  const [text, setText] = useState("");
+  const [{ name, text }, update] = useUnsaved("new key", { name: prefix, text: "" }, (state) => state.text !== "");
   const isFolder = name.endsWith("/");
-  useGuard(text !== "");
   const create = async () => {
     if (name === "" || name === prefix) throw new ApiError(0, "Enter the name of the key.");
+    if (name.startsWith("/") || name !== name.trim()) throw new Error("Key: remove the slash at its start, and spaces at either end.");
     const created = await putIf(dc, name, fromText(isFolder ? "" : text), 0, 0);
     if (!created) throw new ApiError(409, `The key ${name} already exists. Open it to edit it.`);
-    guardLeaving(undefined);
+    discardUnsaved();
     notify(`${name} was created.`);
     go(link(dc, ["kv"], isFolder ? { prefix: name } : { key: name }));
   };
   return (
     <Page title="New key" crumbs={way(route, `${prefix}x`)}>
       <form onSubmit={(event) => event.preventDefault()}>
-        <TextField label="Key" hint="Slashes create folders. A name that ends with / creates an empty folder." value={name} onInput={setName} />
-        {!isFolder && <Field label="Value">{(id) => <Editor id={id} value={text} language={guess(text, name)} onInput={setText} rows={12} />}</Field>}
+        <TextField label="Key" hint="Slashes create folders. A name that ends with / creates an empty folder." value={name} onInput={(next) => update({ name: next })} />
+        {!isFolder && <Field label="Value">{(id) => <Editor id={id} value={text} language={guess(text, name)} onInput={(next) => update({ text: next })} rows={12} />}</Field>}
         <div class="actions">
           <ActionButton kind="primary" run={create}>
             Create

@@ -6,7 +6,7 @@ import { toBase64 } from "../core/bytes";
 import { mapped, useLive } from "../core/live";
 import { Browse, compare } from "../components/browse";
 import { Row } from "../components/list";
-import { Remove } from "../components/remove";
+import { ConfirmButton } from "../components/action";
 import { ActionButton, Card, Empty, TextField } from "../components/common";
 
 interface Ring {
@@ -41,11 +41,11 @@ function keysOf(ring: Ring): Shown[] {
 
 export function Keyring() {
   const [again, setAgain] = useState(0);
-  const live = useLive<Ring[]>("/v1/operator/keyring", { again }, 30_000);
+  const live = useLive<Ring[]>("/v1/operator/keyring", {}, 30_000, again);
   const rows = mapped(live, (rings) => rings.flatMap(keysOf));
   const change = (method: "POST" | "PUT" | "DELETE", Key: string) => async () => {
     await write(method, "/v1/operator/keyring", {}, { Key });
-    setAgain(again + 1);
+    setAgain((count) => count + 1);
   };
   // Agents without gossip encryption return an error that says so.
   if (rows.data?.length === 0 || hasReason(rows.error, "gossip-not-encrypted")) {
@@ -80,8 +80,8 @@ export function Keyring() {
             actions={
               !r.isPrimary && (
                 <>
-                  <Remove mild verb="Use" question="All agents will encrypt messages with this key. All of them must have it installed." run={change("PUT", r.key)} done="The key is in use." />
-                  <Remove verb="Remove" question="Agents will no longer accept messages encrypted with this key." run={change("DELETE", r.key)} done="The key was removed." />
+                  <ConfirmButton isMild verb="Use" plan={{ question: `All agents will encrypt messages with ${r.key.slice(0, SHOWN)}…. All of them must have it installed.`, run: change("PUT", r.key), done: "The key is in use." }} />
+                  <ConfirmButton verb="Remove" plan={{ question: `Agents will no longer accept messages encrypted with ${r.key.slice(0, SHOWN)}….`, run: change("DELETE", r.key), done: "The key was removed." }} />
                 </>
               )
             }
@@ -98,15 +98,15 @@ function NewKey({ install }: { install: (key: string) => Promise<void> }) {
   return (
     <Card title="Rotate the key">
       <p class="dim">Install a new key, use it once all agents have it, and then remove the old one. Store the new key for agents that you add later.</p>
-      <div class="tools">
-        <TextField label="New key" value={key} onInput={setKey} />
+      <form class="tools" onSubmit={(event) => event.preventDefault()}>
+        <TextField label="New key" value={key} mistake={/^([\w+/]{22}==|[\w+/]{32}|[\w+/]{43}=)$/.test(key) ? undefined : "Enter 16, 24 or 32 bytes in base64, or choose “Generate”."} onInput={(text) => setKey(text.trim())} />
         <button type="button" onClick={() => setKey(toBase64(crypto.getRandomValues(new Uint8Array(KEY_BYTES))))}>
           Generate
         </button>
-        <ActionButton kind="primary" disabled={key === ""} run={() => install(key)} done="The key was installed on all agents.">
+        <ActionButton validates kind="primary" disabled={key === ""} run={() => install(key)} done="The key was installed on all agents.">
           Install
         </ActionButton>
-      </div>
+      </form>
     </Card>
   );
 }

@@ -1,24 +1,27 @@
 // Folders in the KV store.
 
-import { useEffect, useState } from "preact/hooks";
-import { agentNow, messageOf } from "../core/api";
+import { useState } from "preact/hooks";
+import { followedBy, pendingAction } from "../core/action";
+import { messageOf } from "../core/api";
 import { download } from "../core/bytes";
 import { stringify } from "../core/json";
-import { exportTree, importAll, kvPath, parseExport, removeTree } from "../core/kv";
+import { exportTree, kvPath, parseExport } from "../core/kv";
+import { planFolderDeletion, planImport } from "../core/kv-bulk";
 import { useLive } from "../core/live";
-import { go, link, Link, type Route } from "../core/router";
+import { go, link, Link, remember, type Route } from "../core/router";
 import { Browse, compare } from "../components/browse";
 import { Icon } from "../components/icons";
 import { Row } from "../components/list";
 import { notify } from "../components/notifications";
-import { Remove } from "../components/remove";
+import { carryOut, ConfirmButton } from "../components/action";
 import { Tree } from "../components/tree";
 import { ActionButton, Page, Problem } from "../components/common";
 import { KeyPage, NewKey } from "./key";
 
 export function Kv({ route }: { route: Route }) {
   const key = route.query.get("key");
-  const prefix = route.query.get("prefix") ?? "";
+  // A folder ends with a slash. As a prefix, `old` would include `older/` too.
+  const prefix = (route.query.get("prefix") ?? "").replace(/([^/])$/, "$1/");
   const isNew = route.query.has("new");
   return (
     <div class="panes">
@@ -56,6 +59,10 @@ const SEARCHED_MAX = 50_000;
 function Folder({ route, prefix }: { route: Route; prefix: string }) {
   const dc = route.datacenter;
   const [deep, setDeep] = useState(route.query.has("deep"));
+  const toggleDeep = () => {
+    setDeep(!deep);
+    remember({ deep: deep ? "" : "1" });
+  };
   const { path, error } = pathOf(prefix);
   const live = useLive<string[]>(path, deep ? { dc, keys: true, limit: SEARCHED_MAX } : { dc, keys: true, separator: "/" });
   const names = live.data === undefined ? live : { ...live, data: (live.data ?? []).filter((name) => name !== prefix) };
@@ -79,7 +86,7 @@ function Folder({ route, prefix }: { route: Route; prefix: string }) {
           ]}
           actions={
             <label class="inline">
-              <input type="checkbox" checked={deep} onChange={() => setDeep(!deep)} />
+              <input type="checkbox" checked={deep} onChange={toggleDeep} />
               Include subfolders
             </label>
           }
@@ -114,6 +121,7 @@ function FolderActions({ route, prefix }: { route: Route; prefix: string }) {
     const text = stringify(await exportTree(dc, prefix), 2);
     download(`${prefix.replaceAll("/", "-") || "keys"}.json`, new Blob([text], { type: "application/json" }));
   };
+  const deletion = async () => followedBy(await planFolderDeletion(dc, prefix), () => go(link(dc, ["kv"])));
   return (
     <>
       <Link class="button primary" href={link(dc, ["kv"], { prefix, new: "" })}>
@@ -121,42 +129,27 @@ function FolderActions({ route, prefix }: { route: Route; prefix: string }) {
       </Link>
       <Import dc={dc} />
       <ActionButton run={exportAll}>Export</ActionButton>
-      {prefix && (
-        <Remove
-          verb="Delete folder"
-          question={`This deletes all keys below ${prefix}. Export them first if you may need them again.`}
-          run={async () => {
-            await removeTree(dc, prefix);
-            go(link(dc, ["kv"]));
-          }}
-          done={`${prefix} was deleted.`}
-        />
-      )}
+      {prefix && <ConfirmButton verb="Delete folder" plan={deletion} />}
     </>
   );
 }
 
 function Import({ dc }: { dc: string }) {
   const [progress, setProgress] = useState("");
-  const [file, setFile] = useState<File | undefined>();
-  useEffect(() => {
-    if (!file) return;
-    void (async () => {
-      try {
-        const all = parseExport(await file.text());
-        const entries = all.filter(({ expire_time }) => !expire_time || Date.parse(expire_time) > agentNow());
-        await importAll(dc, entries, (done) => setProgress(`${done} of ${entries.length}`));
-        notify(`${entries.length} keys were imported.${all.length > entries.length ? ` Skipped as expired: ${all.length - entries.length}.` : ""}`);
-      } catch (error) {
-        notify(messageOf(error), true);
-      } finally {
-        setProgress("");
-        setFile(undefined);
-      }
-    })();
-  }, [file]);
+  const start = async (file: File) => {
+    setProgress("Reading…");
+    try {
+      const plan = await planImport(dc, parseExport(await file.text()));
+      if (plan.names.length > 0) pendingAction.set({ verb: "Import", plan });
+      else await carryOut(plan, setProgress);
+    } catch (error) {
+      notify(messageOf(error), true);
+    } finally {
+      setProgress("");
+    }
+  };
   return (
-    <FileButton accept="application/json,.json" onFile={setFile}>
+    <FileButton accept="application/json,.json" onFile={(file) => void start(file)}>
       {progress || "Import"}
     </FileButton>
   );

@@ -1,14 +1,15 @@
 // Gossip members: agents of the datacenter (LAN) or servers of all datacenters (WAN).
 
 import { useState } from "preact/hooks";
-import { segment, write } from "../core/api";
+import { changedMeanwhile } from "../core/action";
+import { get, segment, write } from "../core/api";
 import { mapped, useLive } from "../core/live";
 import type { Route } from "../core/router";
 import type { AgentMember } from "../core/schema";
 import { settings } from "../core/settings";
 import { Browse, compare } from "../components/browse";
 import { Row } from "../components/list";
-import { Remove } from "../components/remove";
+import { ConfirmButton } from "../components/action";
 import { Health, type Status } from "../components/status";
 
 type Member = Required<AgentMember>;
@@ -29,6 +30,13 @@ function stateOf(member: Member): [string, Status] {
 
 const byName = (a: Member, b: Member) => compare(a.Name, b.Name);
 const isServer = (member: Member) => member.Tags["role"] === "consul";
+
+/** The API takes no condition, so this checks that the member has not returned. */
+async function forceLeave({ Name }: Member): Promise<void> {
+  const { data } = await get<Member[]>("/v1/agent/members");
+  if (data.find((member) => member.Name === Name)?.Status !== FAILED) throw changedMeanwhile(`The state of ${Name}`);
+  await write("PUT", `/v1/agent/force-leave/${segment(Name)}`);
+}
 
 export function Members({ route }: { route: Route }) {
   const isHere = route.datacenter === settings.datacenter;
@@ -84,11 +92,13 @@ export function Members({ route }: { route: Route }) {
               m.Status === FAILED &&
               !wan &&
               isHere && (
-                <Remove
+                <ConfirmButton
                   verb="Force leave"
-                  question={`This changes the state of ${m.Name} from failed to left and removes its services from the catalog. If the agent is still running, it will rejoin.`}
-                  run={() => write("PUT", `/v1/agent/force-leave/${segment(m.Name)}`)}
-                  done={`${m.Name} was forced to leave.`}
+                  plan={{
+                    question: `This changes the state of ${m.Name} from failed to left and removes its services from the catalog. If the agent is still running, it will rejoin.`,
+                    run: () => forceLeave(m),
+                    done: `${m.Name} was forced to leave.`,
+                  }}
                 />
               )
             }

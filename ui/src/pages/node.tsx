@@ -2,13 +2,15 @@
 
 import { segment } from "../core/api";
 import { distance } from "../core/distance";
-import { mapped, useLive } from "../core/live";
+import { mapped, onlyCurrent, useLive } from "../core/live";
+import { isShared } from "../core/owner";
 import { link, type Route } from "../core/router";
 import type { ServiceHealth } from "../core/schema";
 import type { Check, NodeHealth, NodeRow, NodeService } from "../core/types";
 import { Browse, compare } from "../components/browse";
 import { Checks } from "../components/checks";
 import { Row } from "../components/list";
+import { Maintenance } from "../components/maintenance";
 import { Health, overrides, RANK, worst } from "../components/status";
 import { Tabs } from "../components/tabs";
 import { Absent, Await, Card, Empty, Facts, Page, Tags } from "../components/common";
@@ -25,7 +27,8 @@ export function NodePage({ route, name }: { route: Route; name: string }) {
   const dc = route.datacenter;
   const detail = useLive<NodeDetail>(`/v1/catalog/node/${segment(name)}`, { dc });
   const checks = useLive<Check[]>(`/v1/health/node/${segment(name)}`, { dc });
-  const health = useLive<NodeHealth[]>("/v1/internal/ui/node-health", { dc, name }).data?.[0];
+  const health = onlyCurrent(useLive<NodeHealth[]>("/v1/internal/ui/node-health", { dc, name })).data?.[0];
+  const subject = detail.data && checks.data && { Node: detail.data.Node, Checks: checks.data };
   const timeline = <Await live={checks}>{(all) => <NodeTimeline dc={dc} node={name} checks={all} />}</Await>;
   const badges = health && (
     <>
@@ -34,7 +37,7 @@ export function NodePage({ route, name }: { route: Route; name: string }) {
     </>
   );
   return (
-    <Page title={name} crumbs={[["Nodes", link(dc, ["nodes"])]]} badges={badges}>
+    <Page title={name} crumbs={[["Nodes", link(dc, ["nodes"])]]} badges={badges} actions={subject && !isShared(subject) && <Maintenance dc={dc} subject={subject} />}>
       <Await live={detail} gone={<Absent subject="this node">This node is no longer in the catalog, or your token cannot read it.</Absent>}>
         {(found) => (
           <>
@@ -52,7 +55,7 @@ export function NodePage({ route, name }: { route: Route; name: string }) {
               tabs={[
                 { name: "checks", title: "Checks", show: () => <Await live={checks}>{(all) => <Checks checks={all} dc={dc} />}</Await> },
                 { name: "timeline", title: "Timeline", show: () => timeline },
-                { name: "services", title: "Services", show: () => <NodeServices route={route} detail={found} checks={checks.data ?? []} /> },
+                { name: "services", title: "Services", show: () => <Await live={checks}>{(all) => <NodeServices route={route} detail={found} checks={all} />}</Await> },
                 { name: "rtt", title: "Round-trip times", show: () => <Distances route={route} name={name} /> },
                 { name: "sessions", title: "Sessions", show: () => <SessionList route={route} node={name} /> },
                 { name: "meta", title: "Metadata", show: () => <NodeMeta meta={found.Node.Meta} /> },
@@ -92,7 +95,7 @@ function NodeServices({ route, detail, checks }: { route: Route; detail: NodeDet
   return (
     <Browse
       nouns="services"
-      live={{ data: Object.values(detail.Services ?? {}) }}
+      live={mapped(services, () => Object.values(detail.Services ?? {}))}
       keyOf={(s) => s.ID}
       texts={(s) => [s.ID, s.Service, ...(s.Tags ?? [])]}
       orders={[

@@ -1,8 +1,10 @@
 // All nodes with their health and their round-trip time from the agent that serves the page.
 
+import { connection } from "../core/connection";
 import { type Coordinate, distance } from "../core/distance";
 import { mapped, useLive } from "../core/live";
 import { link, type Route } from "../core/router";
+import { useStore } from "../core/store";
 import type { NodeHealth } from "../core/types";
 import { Browse, compare } from "../components/browse";
 import { Row } from "../components/list";
@@ -32,7 +34,7 @@ export function Nodes({ route }: { route: Route }) {
   const nodes = useLive<NodeHealth[]>("/v1/internal/ui/node-health", { dc });
   const coordinates = useLive<NodeCoordinate[]>("/v1/coordinate/nodes", { dc }, COORDINATES_INTERVAL);
   const self = useLive<{ Config: { NodeName: string } }>("/v1/agent/self", {}, 60_000);
-  const leader = useLive<string>("/v1/status/leader", { dc });
+  const { leader } = useStore(connection);
   const own = self.data?.Config.NodeName;
   const places = new Map((coordinates.data ?? []).map((spot) => [spot.Node, spot.Coord]));
   const from = own === undefined ? undefined : places.get(own);
@@ -49,7 +51,7 @@ export function Nodes({ route }: { route: Route }) {
         live={live}
         search="Search by name, address or metadata"
         keyOf={(r) => r.Node.Node}
-        texts={(r) => [r.Node.Node, r.Node.Address, ...Object.entries(r.Node.Meta ?? {}).flat()]}
+        texts={(r) => [r.Node.Node, r.Node.ID, r.Node.Address, ...Object.values(r.Node.TaggedAddresses ?? {}), ...Object.entries(r.Node.Meta ?? {}).flat()]}
         orders={[
           { name: "health", text: "Worst first", by: (a, b) => RANK[a.Health] - RANK[b.Health] || b.FailingInstances - a.FailingInstances || byName(a, b) },
           { name: "name", text: "Name", by: byName },
@@ -64,7 +66,7 @@ export function Nodes({ route }: { route: Route }) {
             title={r.Node.Node}
             badges={
               <>
-                {leader.data?.startsWith(`${r.Node.Address}:`) && <span class="tag kind">leader</span>}
+                {leader?.startsWith(`${r.Node.Address}:`) && <span class="tag kind">leader</span>}
                 {r.Node.Node === own && <span class="tag">this agent</span>}
                 <FailingServices node={r} />
               </>

@@ -4,7 +4,7 @@
 import type { ComponentChildren } from "preact";
 import { ApiError, segment } from "../core/api";
 import { useHistory } from "../core/history";
-import { type Live, useLive, useOnce } from "../core/live";
+import { type Live, onlyCurrent, useLive, usePolledPath } from "../core/live";
 import { link, Link } from "../core/router";
 import type { CallerLoad, Diagnosis, FailingCheck, Finding, Overview as Summary, TopCallers } from "../core/schema";
 import { settings } from "../core/settings";
@@ -18,9 +18,11 @@ import { serviceLink } from "./instances";
 
 /** Intervals in milliseconds. A diagnosis contacts all servers, and probes their ports. */
 const DIAGNOSIS_INTERVAL = 30_000;
+const CRITICAL_DIAGNOSIS_INTERVAL = 5_000;
 const SUMMARY_INTERVAL = 2_000;
 const CALLERS_INTERVAL = 10_000;
 const RECENT_ROWS = 8;
+const INSTANCES_NAMED = 3;
 /** Number of folded changes from which a change is routine, such as a heartbeat or a batch job. */
 const ROUTINE_CHANGES_MIN = 10;
 /** Kinds of changes that can cause an incident. Checks and locks follow from one, and would crowd out its cause. */
@@ -43,7 +45,10 @@ export function Overview({ dc }: { dc: string }) {
 function Dashboard({ dc, live }: { dc: string; live: Live<Summary> }) {
   // An agent only examines its own datacenter.
   const isLocal = dc === settings.datacenter;
-  const diagnosis = useLive<Diagnosis>(isLocal ? "/v1/operator/diagnosis" : undefined, {}, DIAGNOSIS_INTERVAL);
+  const interval = (last: Diagnosis | null) => (last?.Status === "critical" ? CRITICAL_DIAGNOSIS_INTERVAL : DIAGNOSIS_INTERVAL);
+  // A failed server shows in the health of the nodes, long before the next diagnosis is due.
+  const failedNodes = live.data?.Nodes.critical ?? 0;
+  const diagnosis = onlyCurrent(usePolledPath<Diagnosis>(isLocal ? "/v1/operator/diagnosis" : undefined, {}, interval, failedNodes));
   const top = useLive<TopCallers>(isLocal ? "/v1/operator/top" : undefined, { limit: 5 }, CALLERS_INTERVAL);
   const recent = useHistory(dc, [{ kind: CAUSES, fold: true }], 50);
   // Keys have their own query, so that a busy key does not displace all other changes.
@@ -55,11 +60,11 @@ function Dashboard({ dc, live }: { dc: string; live: Live<Summary> }) {
   }
   return (
     <>
-      {live.data && <Tiles dc={dc} summary={live.data} />}
+      {live.data && <Await live={live}>{(summary) => <Tiles dc={dc} summary={summary} />}</Await>}
       <div class="columns">
         <div>
           <Card title="Down or degraded" actions={<Link href={link(dc, ["services"])}>All services</Link>}>
-            <Await live={live}>{(summary) => <Failures dc={dc} summary={summary} recent={recent.data?.changes ?? []} />}</Await>
+            <Await live={live.data ? { data: live.data } : live}>{(summary) => <Failures dc={dc} summary={summary} recent={recent.data?.changes ?? []} />}</Await>
           </Card>
           <Card title="Busiest callers">{forOperators(top, (data) => <Callers dc={dc} top={data} />)}</Card>
         </div>
@@ -110,6 +115,8 @@ function Tiles({ dc, summary: { Services, Nodes } }: { dc: string; summary: Summ
 
 function Failures({ dc, summary, recent }: { dc: string; summary: Summary; recent: Change[] }) {
   const { Services, Nodes, FailingServices, FailingNodes } = summary;
+  // Servers of an older version omit the list.
+  const inMaintenance = (summary as Partial<Summary>).NodesInMaintenance ?? [];
   const isCalm = FailingServices.length + FailingNodes.length === 0;
   const current = useHistory(dc, isCalm ? [] : [{ current: true }], 500, JSON.stringify(summary)).data ?? undefined;
   const more = (noun: string, count: number) =>
@@ -145,6 +152,19 @@ function Failures({ dc, summary, recent }: { dc: string; summary: Summary; recen
         </Failure>
       ))}
       {more("node", (Nodes.critical ?? 0) - FailingNodes.length)}
+      {inMaintenance.map(({ Name, Instances, Checks }) => (
+        <li key={Name}>
+          <Mark status="maintenance" />
+          <div class="grow">
+            <div class="line">
+              <Link href={link(dc, ["nodes", Name])}>{Name}</Link>
+              <span class="verdict degraded">node in maintenance with {plural(Instances, "instance")}</span>
+            </div>
+            <div class="detail clamped">{Checks.find((check) => stateOf(check.CheckID, "critical") === "maintenance")?.Output}</div>
+          </div>
+        </li>
+      ))}
+      {more("node", (Nodes.maintenance ?? 0) - inMaintenance.length)}
       {Services.starting && <li class="dim">Starting, and without a healthy instance so far: {plural(Services.starting, "service")}.</li>}
       {Services.unknown && <li class="dim">The health of {plural(Services.unknown, "service")} is unknown, because your token cannot read the sidecars or the targets of routes.</li>}
     </ul>
@@ -171,7 +191,9 @@ function Failure({ dc, status, checks, cause, current, removal, children }: Fail
   const queries = new Map(missing.map(({ ServiceName: service, Node: node }) => [service || node, { current: true, ...(service ? { service } : { node }) }]));
   const own = useHistory(dc, [...queries.values()].slice(0, 2), 500, JSON.stringify(missing)).data;
   const since = failingSince(checks, [...(current?.changes ?? []), ...(own?.changes ?? [])], status === "critical" ? "all" : "any");
-  const example = checks.find((check) => check.Output) ?? checks[0];
+  const failed = checks.filter((check) => stateOf(check.CheckID, "critical") !== "maintenance");
+  const example = failed.find((check) => check.Output) ?? failed[0] ?? checks[0];
+  const instances = [...new Set([example ?? [], failed].flat().filter((check) => check.Instance).map((check) => `${check.Instance} on ${check.Node}`))];
   return (
     <li>
       <Mark status={status} />
@@ -181,10 +203,15 @@ function Failure({ dc, status, checks, cause, current, removal, children }: Fail
           <div class="detail age">{since === undefined ? current && "start unknown" : <>for <Age time={since} /></>}</div>
         </div>
         {cause && <div class="detail">{cause}</div>}
+        {instances.length > 0 && (
+          <div class="detail">
+            {instances.slice(0, INSTANCES_NAMED).join(", ")}
+            {instances.length > INSTANCES_NAMED && ` and ${instances.length - INSTANCES_NAMED} more`}
+          </div>
+        )}
         {example && (
           <div class="detail clamped" title={example.Output}>
             {example.Name || example.CheckID}
-            {example.Instance && ` on ${example.Node}`}
             {stateOf(example.CheckID, "critical") !== "maintenance" && `: ${example.Output || "fails without output"}`}
           </div>
         )}
@@ -266,7 +293,7 @@ function Callers({ dc, top: { Callers, Unreachable } }: { dc: string; top: TopCa
 
 function CallerRow({ dc, caller }: { dc: string; caller: CallerLoad }) {
   const { AccessorID } = caller;
-  const token = useOnce<Token>(AccessorID ? `/v1/acl/token/${segment(AccessorID)}` : undefined, { dc }, undefined).data;
+  const token = usePolledPath<Token>(AccessorID ? `/v1/acl/token/${segment(AccessorID)}` : undefined, { dc }, 60_000).data;
   return (
     <tr>
       <td>

@@ -1,8 +1,9 @@
 // Peered clusters, the state of their links, and the services that cross them.
 
-import { type Live, mapped, useLive } from "../core/live";
+import { type Live, mapped, onlyCurrent, useLive } from "../core/live";
 import { link, type Route } from "../core/router";
 import type { PeeringDocument, PeeringLink, PeeringStreams } from "../core/schema";
+import { settings } from "../core/settings";
 import { span } from "../core/time";
 import type { Having } from "../core/types";
 import { Browse, compare } from "../components/browse";
@@ -11,6 +12,7 @@ import { HEALTH_CHOICES, Health, RANK, type Status, worst } from "../components/
 import { Await, Card, Empty, Facts, Page, Tags } from "../components/common";
 import { Tabs } from "../components/tabs";
 import { type Instance, reach } from "./instances";
+import { AddPeering, DeletePeering } from "./peering";
 
 type Peer = Having<PeeringDocument, "Name" | "State"> & { StreamStatus: Required<PeeringStreams> };
 
@@ -39,7 +41,7 @@ export function Peers({ route }: { route: Route }) {
   const dc = route.datacenter;
   const live = useLive<Peer[]>("/v1/peerings", { dc });
   return (
-    <Page title="Peers" about="Independent clusters that share services with this one.">
+    <Page title="Peers" about="Independent clusters that share services with this one." actions={dc === settings.datacenter ? <AddPeering dc={dc} /> : <span class="dim">Open the UI of an agent in {dc} to change peerings.</span>}>
       <Browse
         nouns="peers"
         isUnfiltered
@@ -53,7 +55,7 @@ export function Peers({ route }: { route: Route }) {
         ]}
         empty={
           <p>
-            This cluster has no peers. Add one with <code>consul peering generate-token</code> or <code>kubectl consul peer</code>.
+            This cluster has no peers. Choose “Create” in one cluster, and “Establish” in the other.
           </p>
         }
         row={(peer) => (
@@ -72,9 +74,9 @@ export function Peers({ route }: { route: Route }) {
 }
 
 function LinkFacts({ dc, peer }: { dc: string; peer: Peer }) {
-  const live = useLive<PeeringLink>(`/v1/internal/peering-link/${encodeURIComponent(peer.Name)}`, { dc });
+  const path = dc === settings.datacenter ? `/v1/internal/peering-link/${encodeURIComponent(peer.Name)}` : undefined;
   // The age in an earlier response is no longer true.
-  const seen = live.error === undefined ? live.data : undefined;
+  const seen = onlyCurrent(useLive<PeeringLink>(path)).data;
   const facts: [string, string][] = [
     ["Direction", direction(peer)],
     ["Last contact", !seen ? "unknown" : typeof seen.SilenceMillis !== "number" ? "none with the current leader" : `${span(seen.SilenceMillis)} ago`],
@@ -104,7 +106,13 @@ export function PeerPage({ route, name }: { route: Route; name: string }) {
     />
   );
   return (
-    <Page title={name} crumbs={[["Peers", link(dc, ["peers"])]]} badges={live.data && <State peer={live.data} />} about={live.data && STATES[live.data.State]?.[1]}>
+    <Page
+      title={name}
+      crumbs={[["Peers", link(dc, ["peers"])]]}
+      badges={live.data && <State peer={live.data} />}
+      about={live.data && STATES[live.data.State]?.[1]}
+      actions={live.data && dc === settings.datacenter && <DeletePeering dc={dc} name={name} peering={live.data} />}
+    >
       <Await live={live} gone={<Empty>This cluster has no peer with this name.</Empty>}>
         {(peer) => (
           <>

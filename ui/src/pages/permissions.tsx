@@ -1,12 +1,14 @@
 // Editor for the permissions of a token or role: policies, roles, identities and templated policies.
 
 import { useState } from "preact/hooks";
+import { wordsMistake, wordsOf } from "../core/input";
+import type { Live } from "../core/live";
 import type { AclLink, AclToken, NodeIdentity, ServiceIdentity, TemplatedPolicy, TemplateVariables } from "../core/schema";
-import { matches, Search, TextField } from "../components/common";
+import { Known, matches, Search, TextField } from "../components/common";
 
 interface PickProps {
   label: string;
-  all: Required<AclLink>[];
+  live: Live<Required<AclLink>[]>;
   chosen: AclLink[];
   onChange: (chosen: AclLink[]) => void;
 }
@@ -15,20 +17,22 @@ interface PickProps {
 const MANY = 12;
 
 /** A list of check boxes for selecting names. */
-export function Pick({ label, all, chosen, onChange }: PickProps) {
+export function Pick({ label, live, chosen, onChange }: PickProps) {
   const [words, setWords] = useState("");
+  // What is chosen stays visible while the other names are unknown.
+  const all = live.data ?? chosen;
   const has = (item: AclLink) => chosen.some((c) => c.ID === item.ID);
   return (
     <fieldset class="field">
       <legend>{label}</legend>
-      {all.length === 0 && <p class="dim">None</p>}
+      <Known live={live} permission="acl:read">{({ length }) => length === 0 && <p class="dim">None</p>}</Known>
       {all.length > MANY && <Search label={`Search ${label.toLowerCase()}`} value={words} onInput={setWords} />}
       {all.filter((item) => has(item) || matches(words, item.Name)).map((item) => (
         <label class="inline" key={item.ID}>
           <input
             type="checkbox"
             checked={has(item)}
-            onChange={() => onChange(has(item) ? chosen.filter((c) => c.ID !== item.ID) : [...chosen, { ID: item.ID, Name: item.Name }])}
+            onChange={() => onChange(has(item) ? chosen.filter((c) => c.ID !== item.ID) : [...chosen, { ID: item.ID ?? "", Name: item.Name ?? "" }])}
           />
           {item.Name}
         </label>
@@ -54,13 +58,12 @@ interface WordsProps<T> extends Notation<T> {
 export function WordsField<T>({ label, hint, items = [], format, parse, onChange }: WordsProps<T>) {
   const [typed, setTyped] = useState<{ text: string; items: T[] }>();
   const input = (text: string) => {
-    // As two words, `web: dc2` would be valid in all datacenters.
-    const words = text.replace(/\s*([:,])\s*/g, "$1").split(/\s+/);
-    const next = words.filter(Boolean).map((word) => items.find((item) => format(item) === word) ?? parse(word));
+    const next = wordsOf(text).map((word) => items.find((item) => format(item) === word) ?? parse(word));
     setTyped({ text, items: next });
     onChange(next);
   };
-  return <TextField label={label} hint={hint} value={typed?.items === items ? typed.text : items.map(format).join(" ")} onInput={input} />;
+  const text = typed?.items === items ? typed.text : items.map(format).join(" ");
+  return <TextField label={label} hint={hint} value={text} mistake={wordsMistake(text)} onInput={input} />;
 }
 
 const joined = (...parts: (string | undefined)[]) => parts.join(":").replace(/:+$/, "");

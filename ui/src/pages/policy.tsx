@@ -7,7 +7,7 @@ import type { Policy } from "../core/types";
 import { Editor } from "../components/code";
 import { ObjectChanges } from "../components/changes";
 import { useDraft } from "../components/draft";
-import { Remove } from "../components/remove";
+import { ConfirmButton } from "../components/action";
 import { ActionButton, Await, Field, Page, TextField } from "../components/common";
 import { WordsField } from "./permissions";
 
@@ -50,18 +50,20 @@ function Form({ route, found }: { route: Route; found: Policy }) {
         parse={String}
       />
       <div class="actions">
-        <ActionButton kind="primary" run={save}>
+        <ActionButton validates kind="primary" run={save}>
           Save
         </ActionButton>
         {found.ID && found.ID !== MANAGEMENT && (
-          <Remove
+          <ConfirmButton
             verb="Delete"
-            question={`All tokens and roles with the policy ${found.Name} lose its permissions.`}
-            run={async () => {
-              await draft.remove(() => write("DELETE", path, { dc }));
-              go(link(dc, ["acls", "policies"]));
+            plan={{
+              question: `All tokens and roles with the policy ${found.Name} lose its permissions.`,
+              run: async () => {
+                await draft.remove(() => write("DELETE", path, { dc }));
+                go(link(dc, ["acls", "policies"]));
+              },
+              done: "The policy was deleted.",
             }}
-            done="The policy was deleted."
           />
         )}
       </div>

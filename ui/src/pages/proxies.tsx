@@ -1,7 +1,7 @@
 // Envoy proxies that this agent configures: what they rejected, and their configuration.
 
 import { segment } from "../core/api";
-import { useLive } from "../core/live";
+import { onlyCurrent, useLive } from "../core/live";
 import { link, type Route } from "../core/router";
 import { Browse, compare } from "../components/browse";
 import { Code } from "../components/code";
@@ -62,7 +62,7 @@ export function Proxies({ route }: { route: Route }) {
 export function ProxyPage({ route, id }: { route: Route; id: string }) {
   const proxies = useLive<Proxy[]>(PROXIES);
   const configuration = useLive<Record<string, unknown>>(`/v1/agent/connect/proxy/${segment(id)}`);
-  const found = proxies.data?.find((proxy) => proxy.ProxyID === id);
+  const found = onlyCurrent(proxies).data?.find((proxy) => proxy.ProxyID === id);
   return (
     <Page
       title={id}

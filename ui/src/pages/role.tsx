@@ -6,7 +6,7 @@ import { go, link, type Route } from "../core/router";
 import type { Policy, Role } from "../core/types";
 import { ObjectChanges } from "../components/changes";
 import { useDraft } from "../components/draft";
-import { Remove } from "../components/remove";
+import { ConfirmButton } from "../components/action";
 import { ActionButton, Await, Page, TextField } from "../components/common";
 import { Identities, Pick } from "./permissions";
 
@@ -37,21 +37,23 @@ function Form({ route, found }: { route: Route; found: Role }) {
     <form onSubmit={(event) => event.preventDefault()}>
       <TextField label="Name" value={value.Name} onInput={(Name) => set({ Name })} />
       <TextField label="Description" value={value.Description} onInput={(Description) => set({ Description })} />
-      <Pick label="Policies" all={all.data ?? []} chosen={value.Policies ?? []} onChange={(Policies) => set({ Policies })} />
+      <Pick label="Policies" live={all} chosen={value.Policies ?? []} onChange={(Policies) => set({ Policies })} />
       <Identities dc={dc} value={value} set={set} />
       <div class="actions">
-        <ActionButton kind="primary" run={save}>
+        <ActionButton validates kind="primary" run={save}>
           Save
         </ActionButton>
         {found.ID && (
-          <Remove
+          <ConfirmButton
             verb="Delete"
-            question={`All tokens with the role ${found.Name} lose its permissions.`}
-            run={async () => {
-              await draft.remove(() => write("DELETE", path, { dc }));
-              go(link(dc, ["acls", "roles"]));
+            plan={{
+              question: `All tokens with the role ${found.Name} lose its permissions.`,
+              run: async () => {
+                await draft.remove(() => write("DELETE", path, { dc }));
+                go(link(dc, ["acls", "roles"]));
+              },
+              done: "The role was deleted.",
             }}
-            done="The role was deleted."
           />
         )}
       </div>

@@ -2,7 +2,7 @@
 
 import { useMemo } from "preact/hooks";
 import { segment } from "../core/api";
-import { useLive } from "../core/live";
+import { onlyCurrent, useLive } from "../core/live";
 import { link, Link } from "../core/router";
 import { curve, layOut, routingOf } from "../core/routing";
 import type { ChainResponse, ChainTarget, DiscoveryChain } from "../core/schema";
@@ -94,7 +94,7 @@ function Graph({ dc, chain }: { dc: string; chain: DiscoveryChain }) {
 /** Counts the mesh endpoints of a target, with the query that proxies use. A subset can be down while its service is not. */
 function TargetHealth({ dc, target }: { dc: string; target: ChainTarget }) {
   const params = { dc: target.Datacenter || dc, peer: target.Peer, filter: target.Subset?.Filter };
-  const { data, error } = useLive<Instance[]>(`/v1/health/connect/${segment(target.Service ?? "")}`, params, 10_000);
+  const { data, error } = onlyCurrent(useLive<Instance[]>(`/v1/health/connect/${segment(target.Service ?? "")}`, params, 10_000));
   if (error !== undefined) return <Health status="unknown" text="health is unknown" />;
   if (!data) return null;
   if (data.length === 0) return <Health status="none" text="no visible proxies" />;

@@ -1,9 +1,11 @@
-// The search box in the navigation, which finds services, nodes and keys.
+// The search box in the navigation, which finds services, instances, nodes and keys.
 
 import { useEffect, useRef, useState } from "preact/hooks";
-import { ApiError, get, messageOf } from "../core/api";
+import { ApiError, messageOf } from "../core/api";
+import { onlyCurrent, request, usePolled } from "../core/live";
 import { go, link } from "../core/router";
 import type { SearchMatch, SearchMatches, SearchResult } from "../core/schema";
+import { pause } from "../core/wait";
 import { isAnonymous } from "../components/common";
 import { Icon, type Sign } from "../components/icons";
 import { Health } from "../components/status";
@@ -16,48 +18,43 @@ interface Option {
   sign: Sign;
   title: string;
   note: string;
-  href: string;
+  /** Missing for a note that leads nowhere. */
+  href: string | undefined;
   match?: SearchMatch;
 }
 
 function optionsOf(dc: string, q: string, found: SearchResult): Option[] {
-  const group = (noun: string, sign: Sign, { Best, Total }: SearchMatches, hrefOf: (match: SearchMatch) => string, all: string): Option[] => [
-    ...Best.map((match) => ({ sign, title: match.Name, note: match.Peer ? `${noun} of peer ${match.Peer}` : noun, href: hrefOf(match), match })),
-    ...(Total > Best.length ? [{ sign: "search" as const, title: `Show all ${Total} ${noun}s`, note: "", href: all }] : []),
+  const noteOf = (noun: string, { Peer, Service, Node, Matched }: SearchMatch) =>
+    [Peer ? `${noun} of peer ${Peer}` : Service ? `${noun} of ${Service} on ${Node}` : noun, Matched].filter(Boolean).join(" · ");
+  // Servers of an older version find no instances.
+  const group = (noun: string, sign: Sign, { Best, Total }: SearchMatches = { Best: [], Total: 0 }, hrefOf: (match: SearchMatch) => string, all?: string): Option[] => [
+    ...Best.map((match) => ({ sign, title: match.Name, note: noteOf(noun, match), href: hrefOf(match), match })),
+    ...(Total > Best.length ? [{ sign: "search" as const, title: all ? `Show all ${Total} ${noun}s` : `${Total} ${noun}s match`, note: all ? "" : "add a service or a node", href: all }] : []),
   ];
   const keyLink = ({ Name }: SearchMatch) => link(dc, ["kv"], Name.endsWith("/") ? { prefix: Name } : { key: Name });
   return [
     ...group("service", "services", found.Services, (match) => serviceLink(dc, match.Name, match.Peer), link(dc, ["services"], { q, kind: "all" })),
+    ...group("instance", "services", found.Instances, (match) => link(dc, ["services", match.Service, match.Node, match.Name])),
     ...group("node", "nodes", found.Nodes, (match) => link(dc, ["nodes", match.Name]), link(dc, ["nodes"], { q })),
     ...group("key", "file", found.Keys, keyLink, link(dc, ["kv"], { q, deep: "" })),
   ];
 }
 
-/** Returns the latest result, with the text that it belongs to. */
+/** Returns the result for a text; `undefined` while it is loading. */
 function useSearch(dc: string, text: string) {
-  const [result, setResult] = useState<{ text: string; options: Option[]; error?: unknown }>();
-  useEffect(() => {
-    if (!text) return void setResult(undefined);
-    const stop = new AbortController();
+  const search = async (signal: AbortSignal) => {
+    await pause(DEBOUNCE, signal);
     // A stale read spares the leader, and also works without one.
-    const search = () =>
-      get<SearchResult>("/v1/internal/ui/search", { dc, text, stale: true }, stop.signal).then(
-        ({ data }) => setResult({ text, options: optionsOf(dc, text, data) }),
-        (error: unknown) => stop.signal.aborted || setResult({ text, options: [], error }),
-      );
-    const timer = setTimeout(search, DEBOUNCE);
-    return () => {
-      clearTimeout(timer);
-      stop.abort();
-    };
-  }, [dc, text]);
-  return result;
+    return optionsOf(dc, text, (await request<SearchResult>("/v1/internal/ui/search", { dc, text, stale: true }, signal)).data);
+  };
+  const { data, error } = onlyCurrent(usePolled([dc, text], text ? search : undefined, 10_000));
+  return data || error !== undefined ? { options: data ?? [], error } : undefined;
 }
 
 function whyEmpty(error: unknown): string {
   if (error instanceof ApiError && error.unsupported) return "The search needs newer servers. Finish their upgrade.";
   if (error !== undefined) return messageOf(error);
-  return isAnonymous() ? "Nothing found. Sign in to search with your permissions." : "No service, node or key has such a name.";
+  return isAnonymous() ? "Nothing found. Sign in to search with your permissions." : "No service, instance, node or key matches.";
 }
 
 /** `onOpen` is called after the user has chosen a result. */
@@ -74,13 +71,14 @@ export function GlobalSearch({ dc, onOpen }: { dc: string; onOpen: () => void })
     setSubmitted(false);
   };
   const open = (option: Option) => {
+    if (!option.href) return setSubmitted(false);
     type("");
     if (go(option.href)) onOpen();
   };
   // Enter can come before the result of the last keystroke.
   useEffect(() => {
-    if (isSubmitted && result?.text === text.trim() && options[selected]) open(options[selected]);
-  }, [isSubmitted, result]);
+    if (isSubmitted && options[selected]) open(options[selected]);
+  }, [isSubmitted, result?.options]);
   useEffect(() => void list.current?.children[selected]?.scrollIntoView({ block: "nearest" }), [selected]);
   const press = (event: KeyboardEvent) => {
     const step = { ArrowDown: 1, ArrowUp: options.length - 1 }[event.key];
@@ -101,7 +99,7 @@ export function GlobalSearch({ dc, onOpen }: { dc: string; onOpen: () => void })
         aria-controls="found"
         aria-expanded={options.length > 0}
         aria-activedescendant={options[selected] && `found-${selected}`}
-        placeholder="Services, nodes, keys"
+        placeholder="Name, tag, address…"
         autocomplete="off"
         spellcheck={false}
         value={text}
@@ -111,7 +109,7 @@ export function GlobalSearch({ dc, onOpen }: { dc: string; onOpen: () => void })
       {options.length > 0 && (
         <ul id="found" class="found" ref={list} role="listbox" aria-label="Results" onMouseDown={(event) => event.preventDefault()}>
           {options.map((option, at) => (
-            <li key={option.href} id={`found-${at}`} role="option" aria-selected={at === selected} onClick={() => open(option)}>
+            <li key={option.href ?? ""} id={`found-${at}`} role="option" aria-selected={at === selected} onClick={() => open(option)}>
               <Icon sign={option.sign} />
               <span>{option.title}</span> <span class="detail grow">{option.note}</span>
               {option.match && !["none", "unknown"].includes(option.match.Health) && <Health status={option.match.Health} />}

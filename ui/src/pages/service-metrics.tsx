@@ -1,7 +1,7 @@
 // Metrics of a service as reported by its proxies, from the configured Prometheus server.
 
-import { useEffect, useState } from "preact/hooks";
 import { ApiError, get } from "../core/api";
+import { usePolled } from "../core/live";
 import { Await, Card, Empty } from "../components/common";
 
 type Point = [time: number, value: string];
@@ -32,30 +32,16 @@ function quoted(name: string): string {
   return name.replaceAll("\\", "\\\\").replaceAll('"', '\\"').replaceAll("\n", "\\n");
 }
 
-async function request(chart: Chart, name: string): Promise<[number, number][]> {
+async function request(chart: Chart, name: string, signal: AbortSignal): Promise<[number, number][]> {
   const end = Math.floor(Date.now() / 1000);
   const query = chart.query(`local_cluster="${quoted(name)}"`);
-  const { data } = await get<ApiResponse>("/v1/internal/ui/metrics-proxy/api/v1/query_range", { query, start: end - SPAN, end, step: STEP });
+  const { data } = await get<ApiResponse>("/v1/internal/ui/metrics-proxy/api/v1/query_range", { query, start: end - SPAN, end, step: STEP }, { signal });
   const values = data.data.result[0]?.values ?? [];
   return values.map(([time, value]): [number, number] => [time, Number(value)]).filter(([, value]) => Number.isFinite(value));
 }
 
 export function ServiceMetrics({ name }: { name: string }) {
-  const [live, setLive] = useState<{ data?: [number, number][][]; error?: unknown }>({});
-  useEffect(() => {
-    let stopped = false;
-    const read = () =>
-      Promise.all(CHARTS.map((chart) => request(chart, name))).then(
-        (data) => stopped || setLive({ data }),
-        (error: unknown) => stopped || setLive((old) => ({ ...old, error })),
-      );
-    void read();
-    const timer = setInterval(() => document.hidden || void read(), EVERY);
-    return () => {
-      stopped = true;
-      clearInterval(timer);
-    };
-  }, [name]);
+  const live = usePolled(name, (signal) => Promise.all(CHARTS.map((chart) => request(chart, name, signal))), EVERY);
   if (live.error instanceof ApiError && live.error.status === 403) {
     return (
       <Empty>

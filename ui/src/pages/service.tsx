@@ -1,7 +1,7 @@
 // A service: instances, sidecars, timeline, topology, routing, metrics and tags.
 
 import { segment } from "../core/api";
-import { type Live, mapped, useLive } from "../core/live";
+import { type Live, mapped, onlyCurrent, useLive } from "../core/live";
 import { link, Link, type Route } from "../core/router";
 import type { ServiceHealth } from "../core/schema";
 import { dashboardOf, settings } from "../core/settings";
@@ -22,8 +22,10 @@ import { Topology } from "./topology";
 export function Service({ route, name }: { route: Route; name: string }) {
   const live = useLive<Instance[]>(`/v1/health/service/${segment(name)}`, { dc: route.datacenter });
   const dashboard = dashboardOf(name, route.datacenter);
-  const health = useLive<ServiceHealth[]>("/v1/internal/ui/service-health", { dc: route.datacenter, name }).data?.[0];
-  const kind = health?.Kind;
+  const verdict = useLive<ServiceHealth[]>("/v1/internal/ui/service-health", { dc: route.datacenter, name });
+  const known = verdict.data?.[0];
+  const health = onlyCurrent(verdict).data?.[0];
+  const kind = known?.Kind;
   return (
     <Page
       title={name}
@@ -54,8 +56,8 @@ export function Service({ route, name }: { route: Route; name: string }) {
       <Tabs
         route={route}
         tabs={[
-          { name: "instances", title: "Instances", show: () => <Instances route={route} name={name} live={live} health={health} /> },
-          ...(health?.Sidecars ? [{ name: "sidecars", title: "Sidecars", show: () => <Sidecars route={route} name={name} /> }] : []),
+          { name: "instances", title: "Instances", show: () => <Instances route={route} name={name} live={live} health={known} /> },
+          ...(known?.Sidecars ? [{ name: "sidecars", title: "Sidecars", show: () => <Sidecars route={route} name={name} /> }] : []),
           { name: "timeline", title: "Timeline", show: () => <Await live={live}>{(all) => <ServiceTimeline dc={route.datacenter} name={name} instances={all} />}</Await> },
           { name: "topology", title: "Topology", show: () => <Topology route={route} name={name} /> },
           ...(kind ? [] : [{ name: "routing", title: "Routing", show: () => <Routing dc={route.datacenter} name={name} /> }]),
@@ -72,6 +74,9 @@ const byId = (a: Instance, b: Instance) => compare(a.Service.ID, b.Service.ID) |
 function Instances({ route, name, live, health }: { route: Route; name: string; live: Live<Instance[]>; health: ServiceHealth | undefined }) {
   const override = overrides(health ? [health] : []);
   const statusOf = (i: Instance) => override(i.Node.Node, i.Service.ID)?.status ?? worst(i.Checks);
+  // A list reads the URL before its items arrive, and drops choices that it does not know.
+  const tags = new Set([route.query.get("tag") ?? "", ...(live.data ?? []).flatMap((i) => i.Service.Tags ?? [])].filter(Boolean));
+  const tagChoices = [{ value: "", text: "Any tag" }, ...[...tags].sort(compare).map((tag) => ({ value: tag, text: tag }))];
   return (
     <Browse
       nouns="instances"
@@ -84,8 +89,12 @@ function Instances({ route, name, live, health }: { route: Route; name: string; 
         { name: "name", text: "Name", by: byId },
         { name: "node", text: "Node", by: (a, b) => compare(a.Node.Node, b.Node.Node) || byId(a, b) },
       ]}
-      filters={[{ name: "health", label: "Health", choices: HEALTH_CHOICES, fits: (i, value) => statusOf(i) === value }, ...sourceFilters(route, live.data, (i) => sourcesOf(i.Service))]}
-      empty={<p>{`The service ${name} does not exist. If it was deregistered, its timeline shows when.`}</p>}
+      filters={[
+        { name: "health", label: "Health", choices: HEALTH_CHOICES, fits: (i, value) => statusOf(i) === value },
+        ...(tags.size > 0 ? [{ name: "tag", label: "Tag", choices: tagChoices, fits: (i: Instance, tag: string) => Boolean(i.Service.Tags?.includes(tag)) }] : []),
+        ...sourceFilters(route, live.data, (i) => sourcesOf(i.Service)),
+      ]}
+      empty={<p>{`The service ${name} does not exist. If it was deregistered, its timeline shows when.${settings.acls ? " It also looks like this if your token cannot read the service or its nodes." : ""}`}</p>}
       row={(i) => (
         <Row
           mark={statusOf(i)}
@@ -151,7 +160,7 @@ function AllTags({ route, name, live }: { route: Route; name: string; live: Live
       ]}
       empty={<p>The instances have no tags.</p>}
       height={48}
-      row={([tag, count]) => <Row href={link(route.datacenter, ["services", name], { q: tag })} title={tag} end={plural(count, "instance")} />}
+      row={([tag, count]) => <Row href={link(route.datacenter, ["services", name], { tag })} title={tag} end={plural(count, "instance")} />}
     />
   );
 }

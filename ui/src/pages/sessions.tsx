@@ -1,16 +1,19 @@
 // Sessions and their locks.
 
 import { useState } from "preact/hooks";
-import { segment, write } from "../core/api";
-import { type Entry, locked, release } from "../core/kv";
-import { useLive } from "../core/live";
+import { changedMeanwhile, followedBy, type Plan } from "../core/action";
+import { ApiError, segment, write } from "../core/api";
+import { locked, planRelease } from "../core/kv";
+import { keyCount } from "../core/kv-bulk";
+import { useLive, usePolled } from "../core/live";
 import { link, Link, type Route } from "../core/router";
 import type { Session as StoredSession } from "../core/schema";
+import { settings } from "../core/settings";
 import { Browse, compare } from "../components/browse";
 import { Row } from "../components/list";
-import { Remove } from "../components/remove";
+import { ConfirmButton } from "../components/action";
 import { Tabs } from "../components/tabs";
-import { ActionButton, Empty, Page, plural, TextField } from "../components/common";
+import { Empty, Page, plural, TextField } from "../components/common";
 
 export type Session = Required<StoredSession>;
 
@@ -26,6 +29,21 @@ export function Sessions({ route }: { route: Route }) {
       />
     </Page>
   );
+}
+
+async function planInvalidation(dc: string, { ID, Name, Behavior }: Session): Promise<Plan> {
+  const held = async () => (await locked(dc, "")).filter((entry) => entry.Session === ID).map((entry) => entry.Key);
+  // A token can end a session without the permission to list keys.
+  const readable = (): Promise<string[]> => held().catch((error: unknown) => (error instanceof ApiError && error.denied ? [] : Promise.reject(error)));
+  const names = await readable();
+  const effect = Behavior === "delete" ? "deletes the keys that it has locked, with their values" : "releases its locks";
+  const run = async () => {
+    // The API takes no condition.
+    if ((await readable()).some((key) => !names.includes(key))) throw changedMeanwhile("The set of keys that the session has locked");
+    await write("PUT", `/v1/session/destroy/${segment(ID)}`, { dc });
+  };
+  const question = `This ends the session ${Name || ID} and ${effect}: ${keyCount(names.length)}${settings.acls ? " that your token can read" : ""}. The holder is not notified.`;
+  return { question, names, run, done: "The session was invalidated." };
 }
 
 export function SessionList({ route, node }: { route: Route; node?: string }) {
@@ -73,14 +91,7 @@ export function SessionList({ route, node }: { route: Route; node?: string }) {
           detail={<code>{s.ID}</code>}
           end={s.TTL ? `TTL ${s.TTL}` : "no TTL"}
           under={`${s.Behavior}, lock-delay ${s.LockDelay / 1e9} s`}
-          actions={
-            <Remove
-              verb="Invalidate"
-              question={`This ends the session ${s.Name || s.ID} and releases its locks. The holder is not notified.`}
-              run={() => write("PUT", `/v1/session/destroy/${segment(s.ID)}`, { dc })}
-              done="The session was invalidated."
-            />
-          }
+          actions={<ConfirmButton verb="Invalidate" plan={() => planInvalidation(dc, s)} />}
         />
       )}
     />
@@ -90,23 +101,29 @@ export function SessionList({ route, node }: { route: Route; node?: string }) {
 function Locks({ route }: { route: Route }) {
   const dc = route.datacenter;
   const [prefix, setPrefix] = useState("");
-  const [found, setFound] = useState<Entry[] | undefined>();
+  const [searched, setSearched] = useState<string>();
+  const [again, setAgain] = useState(0);
+  const live = usePolled([dc, searched], searched === undefined ? undefined : (signal) => locked(dc, searched, signal), 10_000, again);
   const sessions = useLive<Session[]>("/v1/session/list", { dc });
   const names = new Map((sessions.data ?? []).map((s) => [s.ID, s]));
-  const search = async () => setFound(await locked(dc, prefix));
+  const refresh = () => setAgain((count) => count + 1);
+  const search = () => {
+    setSearched(prefix);
+    refresh();
+  };
   return (
     <>
       <form class="tools" onSubmit={(event) => event.preventDefault()}>
         <TextField label="Folder" placeholder="all keys" value={prefix} onInput={setPrefix} />
-        <ActionButton kind="primary" run={search}>
+        <button type="submit" class="primary" onClick={search}>
           Find locks
-        </ActionButton>
+        </button>
       </form>
-      {found === undefined && <Empty>Locks are keys that are held by a session. Enter the folder of your locks, or search all keys.</Empty>}
-      {found && (
+      {searched === undefined && <Empty>Locks are keys that are held by a session. Enter the folder of your locks, or search all keys.</Empty>}
+      {searched !== undefined && (
         <Browse
           nouns="locks"
-          live={{ data: found }}
+          live={live}
           keyOf={(e) => e.Key}
           texts={(e) => [e.Key, e.Session, names.get(e.Session ?? "")?.Name]}
           orders={[
@@ -120,17 +137,7 @@ function Locks({ route }: { route: Route }) {
               title={e.Key}
               detail={`held by ${names.get(e.Session ?? "")?.Name || e.Session} on ${names.get(e.Session ?? "")?.Node ?? "an unknown node"}`}
               end={`acquired ${plural(e.LockIndex, "time")}`}
-              actions={
-                <Remove
-                  verb="Release"
-                  question={`This releases the lock on ${e.Key} and keeps the value. The holder is not notified and may continue as if it held the lock.`}
-                  run={async () => {
-                    await release(dc, e);
-                    await search();
-                  }}
-                  done="The lock was released."
-                />
-              }
+              actions={<ConfirmButton verb="Release" plan={followedBy(planRelease(dc, e), refresh)} />}
             />
           )}
         />

@@ -1,11 +1,15 @@
 // The user's token: entered manually or obtained by a login through an OIDC auth method.
 
-import { useEffect, useState } from "preact/hooks";
-import { ApiError, get, messageOf, write } from "../core/api";
+import { useEffect, useRef, useState } from "preact/hooks";
+import { ApiError, get, hasReason, messageOf, write } from "../core/api";
+import { usePolledPath } from "../core/live";
 import { go, link, type Route } from "../core/router";
 import { settings } from "../core/settings";
 import { keep, kept } from "../core/storage";
-import { onSignInRequest, onToken, setToken, token } from "../core/token";
+import { useStore } from "../core/store";
+import { when } from "../core/time";
+import { dropReadData, onSignInRequest, setToken, token, tokenVersion } from "../core/token";
+import { pause } from "../core/wait";
 import { Dialog } from "../components/dialog";
 import { Icon } from "../components/icons";
 import { notify } from "../components/notifications";
@@ -16,44 +20,74 @@ const WAITING = "concord:oidc";
 /** Storage key for the last auth method, which is preselected. */
 const METHOD = "concord:method";
 
+/** Times in milliseconds. */
+const CHECK_INTERVAL = 2_000;
+const LOGOUT_WAIT = 2_000;
+
+/** Returns the token in use. A blocking query would not notice its expiration or a change of its permissions, so this polls it. */
+function useOwnToken(dc: string): { own: Token | undefined; isInvalid: boolean } {
+  useStore(tokenVersion);
+  const secret = token();
+  const { data, error } = usePolledPath<Token>(secret ? "/v1/acl/token/self" : undefined, { dc }, CHECK_INTERVAL);
+  const isInvalid = hasReason(error, "unknown-token");
+  const rights = isInvalid ? "none" : data && JSON.stringify([data.Policies, data.Roles, data.ServiceIdentities, data.NodeIdentities, data.TemplatedPolicies, data.Rules]);
+  const last = useRef<{ secret: string; rights: string }>(undefined);
+  useEffect(() => {
+    if (!rights) return;
+    const isChanged = last.current?.secret === secret ? last.current.rights !== rights : isInvalid;
+    last.current = { secret, rights };
+    if (isChanged) dropReadData();
+  }, [secret, rights]);
+  return { own: data ?? undefined, isInvalid };
+}
+
+const nameOf = (own: Token) => own.Description || own.Name || own.AccessorID;
+
 export function SignIn({ route }: { route: Route }) {
   const [open, setOpen] = useState(false);
-  const [has, setHas] = useState(token() !== "");
-  useEffect(() => onToken(() => setHas(token() !== "")), []);
+  const { own, isInvalid } = useOwnToken(route.datacenter);
+  const has = token() !== "";
+  const label = `Token: ${own ? nameOf(own) : isInvalid ? "expired or deleted" : has ? "not checked" : "none"}`;
   useEffect(() => onSignInRequest(() => setOpen(true)), []);
   useEffect(() => void finish(route), []);
   return (
     <>
-      <button type="button" class="account" onClick={() => setOpen(true)}>
+      <button type="button" class="account" title={label} onClick={() => setOpen(true)}>
         <Icon sign="acls" />
-        {has ? "Token ✓" : "Token"}
+        <span class={isInvalid ? "clipped wrong" : "clipped"}>{label}</span>
       </button>
-      {open && <Enter route={route} onClose={() => setOpen(false)} has={has} />}
+      {open && <Enter route={route} onClose={() => setOpen(false)} has={has} own={own} />}
     </>
   );
 }
 
-function Enter({ route, onClose, has }: { route: Route; onClose: () => void; has: boolean }) {
+function Enter({ route, onClose, has, own }: { route: Route; onClose: () => void; has: boolean; own: Token | undefined }) {
   const [secret, setSecret] = useState("");
   const [method, setMethod] = useState(() => kept(METHOD));
   const use = async () => {
-    const stale = (await get<string>("/v1/status/leader", { dc: route.datacenter }, undefined, "")).data === "";
-    const self = await get<Token>("/v1/acl/token/self", { dc: route.datacenter, stale }, undefined, secret.trim()).catch((error: unknown) => {
+    if (!/^[ -~]+$/.test(secret.trim())) throw new Error("Secret ID: it has characters that no token contains. Copy it again.");
+    const stale = (await get<string>("/v1/status/leader", { dc: route.datacenter }, { secret: "" })).data === "";
+    const self = await get<Token>("/v1/acl/token/self", { dc: route.datacenter, stale }, { secret: secret.trim() }).catch((error: unknown) => {
       if (!(error instanceof ApiError) || !error.denied) throw error;
       throw new ApiError(error.status, `There is no token with this secret ID (${error.message}). Check that it is complete; the token may also have expired or been deleted.`);
     });
     setToken(secret.trim());
-    notify(`Signed in as ${self.data.Description || self.data.AccessorID}.`);
+    notify(`Signed in as ${nameOf(self.data)}.`);
     onClose();
   };
   const signOut = async () => {
     // A token from a login is no longer needed and is deleted; any other token is kept.
-    await write("POST", "/v1/acl/logout").catch(() => {});
+    await Promise.race([write("POST", "/v1/acl/logout").catch(() => {}), pause(LOGOUT_WAIT)]);
     setToken("");
     onClose();
   };
   return (
     <Dialog title="Your token" onClose={onClose}>
+      {own && (
+        <p>
+          Signed in as <strong>{nameOf(own)}</strong>, with the accessor ID <code>{own.AccessorID}</code>.{own.ExpirationTime && ` It expires ${when(own.ExpirationTime)}.`}
+        </p>
+      )}
       <form onSubmit={(event) => event.preventDefault()}>
         <Field label="Secret ID" hint="Stored in this browser until you sign out, and only sent to this agent.">
           {(id) => <input id={id} type="password" autocomplete="off" value={secret} onInput={(event) => setSecret(event.currentTarget.value)} />}

@@ -1,31 +1,24 @@
 // Download and restore of snapshots.
 
-import { useState } from "preact/hooks";
-import { bytes, messageOf } from "../core/api";
+import { pendingAction } from "../core/action";
+import { bytes } from "../core/api";
 import { download } from "../core/bytes";
 import type { Route } from "../core/router";
-import { Confirm } from "../components/dialog";
-import { notify } from "../components/notifications";
 import { ActionButton, Card } from "../components/common";
 import { FileButton } from "./kv";
 
+/** Timeout in milliseconds. A snapshot can have gigabytes. */
+const TRANSFER_TIMEOUT = 1_800_000;
+
 export function Snapshots({ route }: { route: Route }) {
   const dc = route.datacenter;
-  const [file, setFile] = useState<File | undefined>();
   const save = async () => {
-    const blob = await bytes("GET", "/v1/snapshot", { dc });
+    const blob = await bytes("GET", "/v1/snapshot", { dc }, undefined, TRANSFER_TIMEOUT);
     download(`${dc}-${new Date().toISOString().replaceAll(":", "-")}.snap`, blob);
   };
-  const restore = async () => {
-    const chosen = file;
-    setFile(undefined);
-    if (!chosen) return;
-    try {
-      await bytes("PUT", "/v1/snapshot", { dc }, chosen);
-      notify("The snapshot was restored.");
-    } catch (error) {
-      notify(messageOf(error), true);
-    }
+  const restore = (file: File) => {
+    const run = () => bytes("PUT", "/v1/snapshot", { dc }, file, TRANSFER_TIMEOUT);
+    pendingAction.set({ verb: "Restore", plan: { question: `This replaces the complete state of ${dc} with the content of ${file.name}.`, run, done: "The snapshot was restored." } });
   };
   return (
     <div class="sides">
@@ -37,17 +30,8 @@ export function Snapshots({ route }: { route: Route }) {
       </Card>
       <Card title="Restore">
         <p>Everything in {dc} is replaced by what the snapshot holds. The file is checked before anything changes.</p>
-        <FileButton onFile={setFile}>Choose a snapshot</FileButton>
+        <FileButton onFile={restore}>Choose a snapshot</FileButton>
       </Card>
-      {file && (
-        <Confirm
-          title="Restore the snapshot?"
-          text={`This replaces the complete state of ${dc} with the content of ${file.name}.`}
-          verb="Restore"
-          onYes={() => void restore()}
-          onNo={() => setFile(undefined)}
-        />
-      )}
     </div>
   );
 }

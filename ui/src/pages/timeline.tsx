@@ -1,11 +1,14 @@
 // Health over time: a bar for each instance or check, and the changes with their output.
 
 import { useState } from "preact/hooks";
-import type { Params } from "../core/api";
+import { agentNow, type Params } from "../core/api";
+import { connection } from "../core/connection";
 import { useHistory } from "../core/history";
+import { lastLeaderContact } from "../core/live";
 import { link, Link } from "../core/router";
+import { useStore } from "../core/store";
 import { clock, span } from "../core/time";
-import { blindPeriods, type History, keyOf, type Segment, segmentsOf, type State, stateOf, timeOf, type Track } from "../core/timeline";
+import { blindPeriods, type History, keyOf, outageBefore, type Segment, segmentsOf, type State, stateOf, timeOf, type Track } from "../core/timeline";
 import type { Change, Check } from "../core/types";
 import { AwaitHistory, ChangeList } from "../components/changes";
 import { Card, Select } from "../components/common";
@@ -114,14 +117,16 @@ interface Props {
 
 function Timeline({ dc, queries, isRelevant = () => true, lanesOf }: Props) {
   const [count, setCount] = useState(15);
-  const live = useHistory(dc, queries, count * LOADED_PER_ROW, JSON.stringify(lanesOf([])));
+  const live = useHistory(dc, queries.length > 0 ? [...queries, { kind: "leader" }] : [], count * LOADED_PER_ROW, JSON.stringify(lanesOf([])));
+  const leaderLostAt = useStore(lastLeaderContact);
+  const knownUntil = Math.min(live.outdatedSince ?? Infinity, useStore(connection).leader === "" ? leaderLostAt : Infinity) + agentNow() - Date.now();
   return (
     <AwaitHistory live={live}>
       {(history) => {
         const changes = history.changes.filter(isRelevant);
         return (
           <>
-            <Chart history={history} lanes={lanesOf(changes)} />
+            <Chart history={history} lanes={lanesOf(changes)} knownUntil={knownUntil} />
             <Card title="Changes">
               <ChangeList dc={dc} history={{ ...history, changes }} count={count} onOlder={() => setCount(count * 3)} />
             </Card>
@@ -137,13 +142,15 @@ const isTrouble = ({ state }: Segment) => ["critical", "flapping", "warning", "m
 const lastTrouble = (segments: Segment[]) => segments.findLast(isTrouble)?.until ?? 0;
 const describe = ({ state, from, until }: Segment) => `${WORDS[state]} for ${span(until - from)}`;
 
-function Chart({ history, lanes }: { history: History; lanes: Lane[] }) {
+/** After `knownUntil`, the page has had no contact with a leader. */
+function Chart({ history, lanes, knownUntil }: { history: History; lanes: Lane[]; knownUntil: number }) {
   const newest = history.changes[0] ? timeOf(history.changes[0]) : 0;
   // The clock of the leader can be ahead of the agent's clock.
   const until = Math.max(useNow(5_000), newest + 1000);
   const [length, setLength] = useState(PERIODS.find((period) => period >= HOUR && until - newest < period) ?? 168 * HOUR);
   const blind = blindPeriods(history);
-  const all = lanes.map((lane) => ({ ...lane, segments: segmentsOf(lane.tracks, blind, { from: until - length, until }) }));
+  const outages = [...history.changes.flatMap(outageBefore), { from: knownUntil, until: Infinity }];
+  const all = lanes.map((lane) => ({ ...lane, segments: segmentsOf(lane.tracks, blind, { from: until - length, until }, outages) }));
   all.sort((a, b) => lastTrouble(b.segments) - lastTrouble(a.segments) || `${a.title} ${a.note}`.localeCompare(`${b.title} ${b.note}`));
   const shown = all.slice(0, LANES_MAX);
   if (shown.length === 0) return null;

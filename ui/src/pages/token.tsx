@@ -2,6 +2,7 @@
 
 import { useState } from "preact/hooks";
 import { latest, latestInPrimary, segment, write } from "../core/api";
+import { durationMistake } from "../core/input";
 import { useAclObject, useLive } from "../core/live";
 import { go, link, type Route } from "../core/router";
 import { when } from "../core/time";
@@ -9,7 +10,7 @@ import { setToken } from "../core/token";
 import type { Policy, Role, Token } from "../core/types";
 import { ObjectChanges } from "../components/changes";
 import { useDraft } from "../components/draft";
-import { Remove } from "../components/remove";
+import { ConfirmButton } from "../components/action";
 import { ActionButton, Await, Card, Facts, Page, TextField } from "../components/common";
 import { Explain } from "./explain";
 import { Identities, Pick } from "./permissions";
@@ -18,6 +19,9 @@ const EMPTY: Token = { AccessorID: "", Description: "", Local: false };
 
 /** Returns the secret ID, or an empty text if the API hides it from a caller without `acl:write`. */
 const secretOf = ({ SecretID = "" }: Token) => (SecretID === "<hidden>" ? "" : SecretID);
+
+/** A draft outlasts a sign-out, so it must not contain the secret ID. An update keeps the secret ID. */
+const withoutSecret = ({ SecretID: _, ...token }: Token): Token => token;
 
 export function TokenPage({ route, id }: { route: Route; id: string }) {
   const isNew = id === "new";
@@ -34,13 +38,14 @@ export function TokenPage({ route, id }: { route: Route; id: string }) {
 function Form({ route, found }: { route: Route; found: Token }) {
   const dc = route.datacenter;
   const path = found.AccessorID ? `/v1/acl/token/${segment(found.AccessorID)}` : "/v1/acl/token";
-  const draft = useDraft("token", found, found.AccessorID ? () => (found.Local ? latest : latestInPrimary)<Token>(path, dc) : undefined);
+  const read = () => (found.Local ? latest : latestInPrimary)<Token>(path, dc).then((now) => now && withoutSecret(now));
+  const draft = useDraft("token", withoutSecret(found), found.AccessorID ? read : undefined);
   const { value, set } = draft;
   const [ttl, setTtl] = useState("");
   const allPolicies = useLive<Policy[]>("/v1/acl/policies", { dc });
   const allRoles = useLive<Role[]>("/v1/acl/roles", { dc });
   const save = async () => {
-    const saved = await draft.save((merged) => write("PUT", path, { dc }, ttl ? { ...merged, ExpirationTTL: ttl } : merged));
+    const saved = await draft.save((merged) => write<Token>("PUT", path, { dc }, ttl ? { ...merged, ExpirationTTL: ttl } : merged).then(withoutSecret));
     if (saved && !found.AccessorID) go(link(dc, ["acls", "tokens", saved.AccessorID]));
   };
   return (
@@ -61,8 +66,8 @@ function Form({ route, found }: { route: Route; found: Token }) {
         </Card>
       )}
       <TextField label="Description" value={value.Description} onInput={(Description) => set({ Description })} />
-      <Pick label="Policies" all={allPolicies.data ?? []} chosen={value.Policies ?? []} onChange={(Policies) => set({ Policies })} />
-      <Pick label="Roles" all={allRoles.data ?? []} chosen={value.Roles ?? []} onChange={(Roles) => set({ Roles })} />
+      <Pick label="Policies" live={allPolicies} chosen={value.Policies ?? []} onChange={(Policies) => set({ Policies })} />
+      <Pick label="Roles" live={allRoles} chosen={value.Roles ?? []} onChange={(Roles) => set({ Roles })} />
       <Identities dc={dc} value={value} set={set} />
       {!found.AccessorID && (
         <>
@@ -70,17 +75,17 @@ function Form({ route, found }: { route: Route; found: Token }) {
             <input type="checkbox" checked={value.Local} onChange={() => set({ Local: !value.Local })} />
             Valid only in this datacenter
           </label>
-          <TextField label="TTL" hint="For example, 8h. Empty: the token does not expire." value={ttl} onInput={setTtl} />
+          <TextField label="TTL" hint="For example, 8h. Empty: the token does not expire." value={ttl} mistake={ttl ? durationMistake(ttl) : undefined} onInput={(text) => setTtl(text.trim())} />
         </>
       )}
       <div class="actions">
-        <ActionButton kind="primary" run={save}>
+        <ActionButton validates kind="primary" run={save}>
           Save
         </ActionButton>
         {found.AccessorID && <Known route={route} found={found} remove={() => draft.remove(() => write("DELETE", path, { dc }))} />}
       </div>
       {draft.conflict}
-      {secretOf(found) && <Explain secret={secretOf(found)} />}
+      {secretOf(found) && <Explain dc={dc} secret={secretOf(found)} />}
     </form>
   );
 }
@@ -91,26 +96,28 @@ function Known({ route, found, remove }: { route: Route; found: Token; remove: (
     <>
       <ActionButton
         run={async () => {
-          const copy = await write<Token>("PUT", `/v1/acl/token/${segment(found.AccessorID)}/clone`, { dc }, { Description: `${found.Description} (copy)` });
+          const copy = await write<Token>("PUT", `/v1/acl/token/${segment(found.AccessorID)}/clone`, { dc }, { Description: `${found.Description} (clone)` });
           go(link(dc, ["acls", "tokens", copy.AccessorID]));
         }}
-        done="The token was copied."
+        done="The token was cloned."
       >
-        Copy
+        Clone
       </ActionButton>
       {secretOf(found) && (
         <ActionButton run={async () => setToken(secretOf(found))} done="The UI now uses this token.">
           Use here
         </ActionButton>
       )}
-      <Remove
+      <ConfirmButton
         verb="Delete"
-        question="All users of this token immediately lose its permissions."
-        run={async () => {
-          await remove();
-          go(link(dc, ["acls", "tokens"]));
+        plan={{
+          question: `All users of the token ${found.Description || found.AccessorID} immediately lose its permissions.`,
+          run: async () => {
+            await remove();
+            go(link(dc, ["acls", "tokens"]));
+          },
+          done: "The token was deleted.",
         }}
-        done="The token was deleted."
       />
     </>
   );

@@ -4,6 +4,7 @@ import { segment } from "../core/api";
 import { useLive } from "../core/live";
 import { link, Link, type Route } from "../core/router";
 import type { Connection, ConnectionOrigin, Topology as Graph } from "../core/schema";
+import { settings } from "../core/settings";
 import type { Intention } from "../core/types";
 import { ActionChip, intentionLink, intentionTitle, Verdict } from "../components/intention";
 import { Chip, Mark } from "../components/status";
@@ -67,7 +68,7 @@ function Neighbor({ dc, other }: { dc: string; other: Connection }) {
         {(other.Health === "degraded" || other.Health === "outdated") && <Chip status="warning">{other.Health}</Chip>}
       </div>
       <div class="detail">
-        {ORIGINS[other.Origin]} {other.Verdict && <Verdict dc={dc} verdict={other.Verdict} />}
+        {ORIGINS[other.Origin]}{other.Via && `, through ${other.Via}`} {other.Verdict && <Verdict dc={dc} verdict={other.Verdict} />}
       </div>
     </li>
   );
@@ -82,7 +83,7 @@ function Rules({ route, name, rules }: { route: Route; name: string; rules: Inte
   );
   return (
     <Card title="Intentions" actions={create}>
-      {own.length === 0 && <Empty>There are no intentions for this service. Wildcard intentions or the default policy apply.</Empty>}
+      {own.length === 0 && <Empty>There are no intentions for this service{settings.acls && " that your token can read"}. Wildcard intentions or the default policy apply.</Empty>}
       {own.length > 0 && (
         <ul class="rows">
           {own.map((rule) => (

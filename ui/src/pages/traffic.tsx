@@ -31,7 +31,14 @@ export function Traffic({ route }: { route: Route }) {
   const period = query.get("window") ?? "5m";
   const focus = query.get("service") ?? undefined;
   const [search, setSearch] = useState("");
-  const live = useLive<TrafficMap>(settings.metrics ? "/v1/internal/ui/traffic" : undefined, { dc, window: period }, 10_000);
+  const live = useLive<TrafficMap>(settings.metrics && dc === settings.datacenter ? "/v1/internal/ui/traffic" : undefined, { window: period }, 10_000);
+  if (dc !== settings.datacenter) {
+    return (
+      <Page title="Traffic">
+        <Empty>Open the UI of an agent in {dc} to see its traffic.</Empty>
+      </Page>
+    );
+  }
   if (!settings.metrics) {
     return (
       <Page title="Traffic">
