@@ -1,5 +1,5 @@
-//! The stage `ui`: checks the sources of the web UI, checks that the built page in the repository
-//! is up to date, and tests the pages in a real browser with a real agent.
+//! The stage `ui`: checks and lints the sources of the web UI, checks that the built page in the
+//! repository is up to date, and tests the pages in a real browser with a real agent.
 //!
 //! Building the agent does not require this stage, because the built page is in `ui/dist`.
 //! `cargo xtask ui` rebuilds it.
@@ -28,11 +28,16 @@ const SOURCES: &[&str] = &[
     "package-lock.json",
     ".npmrc",
     "tsconfig.json",
+    "biome.jsonc",
     "build.mjs",
     "types.mjs",
     "src",
     "tests",
 ];
+
+/// Directory of the screenshots, and the pages that can use them.
+const SCREENSHOTS: &str = "docs/ui";
+const PAGES: &[&str] = &["README.md", "docs/guides/ui.md"];
 
 /// Programs of the stage.
 pub const NEEDS: Needs = Needs {
@@ -44,10 +49,15 @@ pub const NEEDS: Needs = Needs {
 /// Runs the stage.
 ///
 /// # Errors
-/// Fails when a program is not available, the built page is outdated, or a test fails.
+/// Fails when a program is not available, the linter objects, the built page is outdated, a
+/// screenshot is unused, or a test fails.
 pub fn stage(log: &Log) -> Result<()> {
     let work = prepare(log)?;
     check_types(log, &work)?;
+    log.run(node(&work, "node_modules/.bin/biome").args(["lint", "--error-on-warnings"]))?;
+    if let Some(unused) = unused_screenshots()?.first() {
+        bail!("no page uses {}: delete it, or link to it", unused.display());
+    }
     log.run(node(&work, "build.mjs").arg("dist"))?;
     compare(&work.join("dist"), &source().join("dist"))?;
     cargo::build([cargo::AGENT])?;
@@ -70,13 +80,32 @@ pub fn build() -> Result<()> {
     log.run(node(&work, "build.mjs").arg(source().join("dist")))?;
     cargo::build([cargo::AGENT])?;
     debian::install(FONT)?;
-    let screenshots = tools::root().join("docs/ui");
+    let screenshots = tools::root().join(SCREENSHOTS);
     std::fs::create_dir_all(&screenshots)?;
     let mut test = Command::new("node");
     test.current_dir(&work).env("CONCORD_BIN", cargo::agent()).env("SCREENSHOTS", &screenshots);
     log.run(test.args(["--test", "--test-reporter=spec"]).args(tests(&work)?))?;
+    for unused in unused_screenshots()? {
+        std::fs::remove_file(unused)?;
+    }
     println!("the web UI is in ui/dist, the screenshots in docs/ui");
     Ok(())
+}
+
+/// Returns the screenshots that no page shows or links to. The tests take one of every screen.
+fn unused_screenshots() -> Result<Vec<PathBuf>> {
+    let mut text = String::new();
+    for page in PAGES {
+        text += &std::fs::read_to_string(tools::root().join(page))?;
+    }
+    let mut unused = Vec::new();
+    for entry in std::fs::read_dir(tools::root().join(SCREENSHOTS))? {
+        let entry = entry?;
+        if !text.contains(&format!("ui/{})", entry.file_name().display())) {
+            unused.push(entry.path());
+        }
+    }
+    Ok(unused)
 }
 
 /// Generates the types of the API from the OpenAPI description, and checks the sources against
