@@ -52,6 +52,8 @@ export function Service({ route, name }: { route: Route; name: string }) {
         </>
       }
     >
+      {/* Without the verdict, an instance with a failing sidecar would look healthy. */}
+      {verdict.error !== undefined && live.error === undefined && <Await live={verdict}>{() => null}</Await>}
       {health && causesOf(health).map((cause) => <p class={`verdict ${health.Health}`}>{cause}</p>)}
       <Tabs
         route={route}
