@@ -1,10 +1,11 @@
 //! `consul config`.
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use client::Method;
+use client::{Method, QueryResponse};
 use model::{ConfigEntry, Json};
 
 use super::{datacenter, group};
+use crate::advice::Visibility;
 use crate::command::{Command, Outcome, Report, Run, SharedFlags};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
@@ -177,13 +178,16 @@ fn list(parsed: &Parsed) -> Outcome {
     with_agent(parsed, async |client| {
         let filter: Vec<_> =
             parsed.text(FILTER).map(|filter| ("filter", filter)).into_iter().collect();
-        let found = client.document(&["config", kind], &filter, &query_options(parsed)).await;
-        let found: Json =
-            found.with_context(|| format!("Error listing config entries for kind {kind:?}"))?;
+        let found = client.read("/v1/config", kind, &filter, &query_options(parsed)).await;
+        let failed = || format!("Error listing config entries for kind {kind:?}");
+        let QueryResponse { rows, is_filtered, .. } = found.with_context(failed)?;
+        let found = rows.context("the agent responded with 404").with_context(failed)?;
+        let visibility = Visibility::of(&client, parsed).await;
+        let err = visibility.note(is_filtered, "entries", "read access to them");
         // The only entry of the mesh is shown without its name.
         let name = |entry: &Json| entry["Name"].as_str().unwrap_or(kind).to_owned();
         let entries = found.as_array().map(Vec::as_slice).unwrap_or_default();
-        Report::lines(entries.iter().map(name)).or_json(parsed, &entries)
+        Report { err, ..Report::lines(entries.iter().map(name)) }.or_json(parsed, &entries)
     })
 }
 

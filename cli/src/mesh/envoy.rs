@@ -505,8 +505,7 @@ fn certificates(file: Option<String>, directory: Option<String>) -> Result<Optio
         (None, None) => return Ok(None),
     };
     let text = |path| {
-        std::fs::read_to_string(path)
-            .with_context(|| format!("cannot read {}", Path::display(path)))
+        text_file::read(path).with_context(|| format!("cannot read {}", Path::display(path)))
     };
     let all =
         paths.iter().map(|path| text(path.as_path())).collect::<Result<Vec<_>, _>>()?.join("\n");

@@ -103,6 +103,12 @@ const KINDS: &[(&str, &str, &[&str], &str)] = &[
         &["connect ca set-config -config-file=ca.json", "connect ca get-config"],
         "café-WAY",
     ),
+    (
+        "import.json",
+        "[{\"key\": \"café-WAY\",\n\"value\": \"b25l\"}]\n",
+        &["kv import @import.json", "kv get café-WAY"],
+        "one",
+    ),
     ("token", "ROOT\n", &["acl token read -self -token-file=token"], "Initial Management"),
     // PEM ignores the text before a section, in any encoding.
     ("key.pem", "café\nKEY", &["tls cert create -server -key=key.pem"], "Saved"),
@@ -237,9 +243,14 @@ fn an_agent_reads_its_files_as_powershell_saves_them() {
     shell.write("data/serf/local.keyring", save(&format!("[\"{KEY}\"]\n")));
     let dir = shell.dir.path().display();
     let flags = [format!("-config-file={dir}/agent.hcl"), format!("-data-dir={dir}/data")];
-    let agent = Agent::server(&Program::ours(), &[&flags[0], &flags[1], "-serf-wan-port=-1"]);
+    let mut agent = Agent::server(&Program::ours(), &[&flags[0], &flags[1], "-serf-wan-port=-1"]);
     assert_eq!(agent.get_json("/v1/agent/self")["Config"]["NodeID"], ID);
     assert!(agent.output_of(&["keyring", "-list"]).contains(KEY));
+    let peers = json!([{"id": ID, "address": agent.address().port(8300)}]);
+    shell.write("data/raft/peers.json", save(&format!("{peers:#}")));
+    agent.restart();
+    agent.wait_for_leader();
+    assert!(!shell.dir.path().join("data/raft/peers.json").exists(), "the recovery consumes it");
 }
 
 #[test]
@@ -289,6 +300,11 @@ fn a_second_value_in_a_file_is_refused() {
         (write, &(intentions("web", "a") + &intentions("web", "b")), "lines 1 and 4"),
         (write, &(intentions("web", "*") + &intentions("db", "b").to_lowercase()), "lines 1 and 4"),
         (
+            write,
+            &format!("{resolver}Subsets v1 {{ OnlyPassing = true }}\nSubsets v1 {{}}"),
+            "Subsets.v1",
+        ),
+        (
             "query create file.hcl",
             "Name = \"a\"\nService { Service = \"a\" }\nName = \"b\"",
             "lines 1 and 3",
@@ -301,6 +317,7 @@ fn a_second_value_in_a_file_is_refused() {
         ("services register file.hcl", "service {\nname = \"a\"\nname = \"b\"\n}", "lines 2 and 3"),
         (validate, "server = true\nserver = false", "lines 1 and 2"),
         (validate, "acl { enabled = true }\nacl { enabled = false }", "lines 1 and 2"),
+        (validate, "node_meta { a = \"1\" }\nnode_meta { a = \"2\" }", "node_meta.a"),
         (
             "validate file.json",
             "{\"service\": {\"name\": \"a\"},\n\"service\": {\"name\": \"b\"}}",
@@ -327,6 +344,20 @@ fn a_second_value_in_a_file_is_refused() {
          service { name = \"a\" } service { name = \"b\" }",
     );
     shell.succeeds(validate);
+}
+
+#[test]
+fn a_later_file_adds_to_the_entries_and_ca_settings_of_an_earlier_one() {
+    let fragments = [("web", "leaf_cert_ttl = \"48h\""), ("db", "private_key_type = \"ec\"")].map(|(name, ca)| {
+        format!(
+            "-hcl=config_entries {{ bootstrap {{ kind = \"service-defaults\" name = \"{name}\" }} }} \
+             connect {{ ca_config {{ {ca} }} }}"
+        )
+    });
+    let agent = Agent::server(&Program::ours(), &[&fragments[0], &fragments[1]]);
+    let shell = Shell { agent: Some(agent), ..Shell::offline() };
+    shell.until("config list -kind=service-defaults", "db\nweb\n");
+    shell.until("connect ca get-config", "48h");
 }
 
 #[test]

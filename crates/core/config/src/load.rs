@@ -216,9 +216,16 @@ impl Merged {
                     items.extend(more);
                     Value::Array(items)
                 }
-                (Kind::TextMap | Kind::DurationMap, Value::Object(map), Value::Object(more)) => {
-                    Value::Object(map.into_iter().chain(more).collect::<Map<_, _>>())
+                (Kind::Any, old, new) if crate::layer::is_list(setting) => {
+                    // One block is a list of one.
+                    let items = |it| if let Value::Array(items) = it { items } else { vec![it] };
+                    [old, new].into_iter().flat_map(items).collect()
                 }
+                (
+                    Kind::TextMap | Kind::DurationMap | Kind::Any,
+                    Value::Object(map),
+                    Value::Object(more),
+                ) => Value::Object(map.into_iter().chain(more).collect::<Map<_, _>>()),
                 (_, _, last) => last,
             };
             slot.1 = origin;

@@ -87,7 +87,7 @@ pub struct Recovery {
 /// Returns an error if the file cannot be read or parsed, or if the list is not a valid
 /// configuration.
 pub fn read_peers(path: &Path) -> Result<Option<Vec<RecoveryPeer>>, RecoverError> {
-    let text = match std::fs::read(path) {
+    let text = match text_file::read(path) {
         Ok(text) => text,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         Err(error) => {
@@ -97,7 +97,7 @@ pub fn read_peers(path: &Path) -> Result<Option<Vec<RecoveryPeer>>, RecoverError
             )));
         }
     };
-    let peers = serde_json::from_slice(&text).map_err(|error| {
+    let peers = serde_json::from_str(&text).map_err(|error| {
         RecoverError::Peers(format!(
             "recovery failed to parse {}: {error}; it must be a list such as \
              [{{\"id\": \"UUID\", \"address\": \"10.0.0.1:8300\", \"non_voter\": false}}]",

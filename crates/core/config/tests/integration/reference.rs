@@ -21,6 +21,9 @@ The agent reads configuration in this order:
 Later values replace earlier ones; lists are appended and maps are merged. `consul validate` checks files without starting an
 agent. All errors are reported at once, with file and line.
 
+Within one file, a second value for a setting is an error. Files are UTF-8, or UTF-16 with a byte order mark, and can have any
+line ends.
+
 `consul reload` or SIGHUP reads the configuration again. Changes to settings with *yes* in the column *reload* apply immediately.
 The others need a restart, and `consul reload` and the agent's log name them. If one of them has *fails* in that column, it protects
 access, and `consul reload` exits with status 1 until you restart the agent or revert the change.
