@@ -114,6 +114,9 @@ pub(crate) fn check_query(query: &Query) -> Result<(), Excess> {
     match query {
         Query::ServiceNodes { tags, .. }
         | Query::ServiceHealth { tags, .. }
+        | Query::MeshNodes { tags, .. }
+        | Query::MeshHealth { tags, .. }
+        | Query::IngressHealth { tags, .. }
         | Query::AllHealth { tags, .. } => SELECTORS.check("the list of tags", tags.len()),
         Query::KvKeys { separator, .. } => SEPARATOR.check("the separator", separator.len()),
         Query::Mesh(MeshQuery::IntentionMatch { names, .. }) => {

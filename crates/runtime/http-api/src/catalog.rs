@@ -95,7 +95,7 @@ pub async fn connect(call: &mut Call<'_>) -> HttpResult {
     let service = ServiceName::new(call.name("Missing service name")?);
     let near = call.near();
     let meta = call.node_meta();
-    call.cached_read(options, Query::MeshNodes { service, near, meta }).await
+    call.cached_read(options, Query::MeshNodes { service, tags: call.tags(), near, meta }).await
 }
 
 /// Returns the services associated with a gateway.

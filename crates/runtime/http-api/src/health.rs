@@ -58,7 +58,8 @@ pub async fn connect(call: &mut Call<'_>) -> HttpResult {
     let passing = passing(call)?;
     let near = call.near();
     let meta = call.node_meta();
-    call.cached_read(options, Query::MeshHealth { service, passing, near, meta }).await
+    call.cached_read(options, Query::MeshHealth { service, tags: call.tags(), passing, near, meta })
+        .await
 }
 
 /// Returns the ingress gateways of a service with their checks.
@@ -70,7 +71,11 @@ pub async fn ingress(call: &mut Call<'_>) -> HttpResult {
     let passing = passing(call)?;
     let near = call.near();
     let meta = call.node_meta();
-    call.cached_read(options, Query::IngressHealth { service, passing, near, meta }).await
+    call.cached_read(
+        options,
+        Query::IngressHealth { service, tags: call.tags(), passing, near, meta },
+    )
+    .await
 }
 
 /// Returns the checks of a node and its services.

@@ -622,6 +622,7 @@ fn service_health(service: &str) -> Query {
 fn mesh_health(service: &str) -> Query {
     Query::MeshHealth {
         service: service.into(),
+        tags: Vec::new(),
         passing: false,
         near: Default::default(),
         meta: Default::default(),

@@ -67,16 +67,16 @@ pub(super) fn rows(
         Query::ServiceNodes { service, tags, meta, .. } => {
             catalog::service_nodes(plain(service), tags, meta, filter)
         }
-        Query::MeshNodes { service, meta, .. } => {
-            catalog::service_nodes(mesh(service), &[], meta, filter)
+        Query::MeshNodes { service, tags, meta, .. } => {
+            catalog::service_nodes(mesh(service), tags, meta, filter)
         }
         Query::ServiceHealth { service, tags, passing, meta, .. } => health::rows(
             plain(service),
             &health::InstanceSelection::new(tags, *passing, meta, filter),
         ),
-        Query::MeshHealth { service, passing, meta, .. } => health::rows(
+        Query::MeshHealth { service, tags, passing, meta, .. } => health::rows(
             mesh(service),
-            &health::InstanceSelection::new(&[], *passing, meta, filter),
+            &health::InstanceSelection::new(tags, *passing, meta, filter),
         ),
         Query::AllHealth { tags, passing, meta } => {
             let wanted = health::InstanceSelection::new(tags, *passing, meta, filter);

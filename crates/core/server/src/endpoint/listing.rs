@@ -84,18 +84,15 @@ impl<'a> Listing<'a> {
         let query = if let Query::Imported { query, .. } = query { &**query } else { query };
         let instances = match query {
             Query::ServiceHealth { tags, passing, meta, .. }
+            | Query::MeshHealth { tags, passing, meta, .. }
+            | Query::IngressHealth { tags, passing, meta, .. }
             | Query::AllHealth { tags, passing, meta } => {
                 InstanceSelection::new(tags, *passing, meta, filter)
             }
-            Query::MeshHealth { passing, meta, .. }
-            | Query::IngressHealth { passing, meta, .. } => {
-                InstanceSelection::new(&[], *passing, meta, filter)
-            }
             // The filter of these has other fields.
-            Query::ServiceNodes { tags, meta, .. } => {
+            Query::ServiceNodes { tags, meta, .. } | Query::MeshNodes { tags, meta, .. } => {
                 InstanceSelection::new(tags, false, meta, None)
             }
-            Query::MeshNodes { meta, .. } => InstanceSelection::new(&[], false, meta, None),
             _ => InstanceSelection::new(&[], false, &NO_META, None),
         };
         Some(Self { source, caller, query, filter, form, instances })

@@ -274,24 +274,19 @@ fn rows(
         }
         Query::Nodes { meta, near } => catalog::nodes(view, caller, meta, origin(near), filter),
         Query::Services { meta } => catalog::services(view, caller, meta, filter),
-        Query::ServiceNodes { tags, meta, near, .. } => {
+        Query::ServiceNodes { tags, meta, near, .. }
+        | Query::MeshNodes { tags, meta, near, .. } => {
             catalog::service_nodes(instances(near), tags, meta, filter)
         }
-        Query::MeshNodes { meta, near, .. } => {
-            catalog::service_nodes(instances(near), &[], meta, filter)
-        }
         Query::NodeServices { node } => catalog::node_services(view, node, instances(""), filter),
-        Query::ServiceHealth { tags, passing, meta, near, .. } => health::rows(
+        Query::ServiceHealth { tags, passing, meta, near, .. }
+        | Query::IngressHealth { tags, passing, meta, near, .. } => health::rows(
             instances(near),
             &health::InstanceSelection::new(tags, *passing, meta, filter),
         ),
-        Query::MeshHealth { passing, meta, near, .. } => health::rows(
+        Query::MeshHealth { tags, passing, meta, near, .. } => health::rows(
             instances(near).filter(|instance| mesh::workers::is_listed(instance, filter)),
-            &health::InstanceSelection::new(&[], *passing, meta, filter),
-        ),
-        Query::IngressHealth { passing, meta, near, .. } => health::rows(
-            instances(near),
-            &health::InstanceSelection::new(&[], *passing, meta, filter),
+            &health::InstanceSelection::new(tags, *passing, meta, filter),
         ),
         Query::NodeChecks { node } => {
             health::CheckSelection { meta: &TextMap::new(), near: "", filter, caller }

@@ -199,13 +199,13 @@ queries! {
 
     /// Returns the mesh endpoints of a service.
     fn mesh_health(service: ServiceName, passing: bool) -> Instances {
-        Query::MeshHealth { service, passing, near: NodeName::default(), meta: TextMap::new() };
+        Query::MeshHealth { service, tags: Vec::new(), passing, near: NodeName::default(), meta: TextMap::new() };
         Rows::Health(instances) => instances,
     }
 
     /// Returns the ingress gateways of a service.
     fn ingress_health(service: ServiceName, passing: bool) -> Instances {
-        Query::IngressHealth { service, passing, near: NodeName::default(), meta: TextMap::new() };
+        Query::IngressHealth { service, tags: Vec::new(), passing, near: NodeName::default(), meta: TextMap::new() };
         Rows::Health(instances) => instances,
     }
 

@@ -178,9 +178,22 @@ pub enum Query {
     },
     /// Mesh endpoints of a service: its proxies, and its own instances if they support the mesh
     /// natively.
-    MeshNodes { service: ServiceName, near: NodeName, meta: TextMap },
+    MeshNodes {
+        service: ServiceName,
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        tags: Vec<String>,
+        near: NodeName,
+        meta: TextMap,
+    },
     /// Like [`Self::MeshNodes`], with checks.
-    MeshHealth { service: ServiceName, passing: bool, near: NodeName, meta: TextMap },
+    MeshHealth {
+        service: ServiceName,
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        tags: Vec<String>,
+        passing: bool,
+        near: NodeName,
+        meta: TextMap,
+    },
     /// Checks of a node and its services.
     NodeChecks { node: NodeName },
     /// Checks of all instances of a service.
@@ -219,7 +232,14 @@ pub enum Query {
     /// ACL query. Results are never shared between callers.
     Acl(AclQuery),
     /// Instances, with their checks, of the ingress gateways for a service.
-    IngressHealth { service: ServiceName, passing: bool, near: NodeName, meta: TextMap },
+    IngressHealth {
+        service: ServiceName,
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        tags: Vec<String>,
+        passing: bool,
+        near: NodeName,
+        meta: TextMap,
+    },
     /// Mesh query.
     Mesh(MeshQuery),
     /// Coordinates of all nodes, optionally only those in a network segment.

@@ -81,7 +81,7 @@ fn a_wildcard_stands_for_the_services_that_its_gateway_can_reach() {
 fn an_instance_without_a_sidecar_wakes_the_gateway_and_the_callers() {
     let of_callers = || {
         let (near, meta) = Default::default();
-        Query::MeshHealth { service: "db".into(), passing: false, near, meta }
+        Query::MeshHealth { service: "db".into(), tags: Vec::new(), passing: false, near, meta }
     };
     for query in [links_of("out"), of_callers()] {
         let mut fixture = fixture();

@@ -98,6 +98,7 @@ fn only_what_has_changed_is_sent_and_found_under_the_name_of_the_peer_alone() {
     assert_eq!(count(&other.rows(&of_peer("west", health("web", true)))), 1);
     let mesh = Query::MeshHealth {
         service: "web".into(),
+        tags: Vec::new(),
         passing: true,
         near: "".into(),
         meta: TextMap::new(),
@@ -167,7 +168,16 @@ fn a_redirected_service_has_the_endpoints_and_the_health_of_its_target() {
     assert_eq!(sync(&one, &mut other), ["old"]);
     let healthy = || {
         let (near, meta) = ("".into(), TextMap::new());
-        of_peer("west", Query::MeshHealth { service: "old".into(), passing: true, near, meta })
+        of_peer(
+            "west",
+            Query::MeshHealth {
+                service: "old".into(),
+                tags: Vec::new(),
+                passing: true,
+                near,
+                meta,
+            },
+        )
     };
     let (_, _, json) = other.json(healthy());
     assert!(json.contains("/svc/web") && json.contains("/gateway/mesh/dc/dc1"), "{json}");

@@ -211,8 +211,8 @@ fn query(random: &mut SmallRng) -> Query {
         2 => Query::ServiceNodes { service, tags, near, meta },
         3 => Query::NodeServices { node },
         4 => Query::ServiceHealth { service, tags, passing, near, meta },
-        5 => Query::MeshNodes { service, near, meta },
-        6 => Query::MeshHealth { service, passing, near, meta },
+        5 => Query::MeshNodes { service, tags: Vec::new(), near, meta },
+        6 => Query::MeshHealth { service, tags: Vec::new(), passing, near, meta },
         7 => Query::NodeChecks { node },
         8 => Query::ServiceChecks { service, near, meta },
         9 => Query::ChecksInState { state: value.to_owned(), near, meta },
@@ -326,7 +326,15 @@ fn a_filter_takes_no_step_on_hidden_rows() {
     let probed: Vec<_> = [
         (Query::Mesh(MeshQuery::Intentions), "Description == a"),
         (Query::Imported { peer: "east".to_owned(), query: nodes }, "Address == a"),
-        (Query::MeshNodes { service: "web".into(), near: near(), meta: meta() }, "Address == a"),
+        (
+            Query::MeshNodes {
+                service: "web".into(),
+                tags: Vec::new(),
+                near: near(),
+                meta: meta(),
+            },
+            "Address == a",
+        ),
     ]
     .into_iter()
     .filter(|(query, text)| {

@@ -54,9 +54,21 @@ fn lacking(grants: &str) -> impl Iterator<Item = Caller> {
 fn of_mesh() -> [Query; 3] {
     let (service, near, meta) = (|| "db".into(), model::NodeName::default, TextMap::new);
     [
-        Query::MeshNodes { service: service(), near: near(), meta: meta() },
-        Query::MeshHealth { service: service(), passing: false, near: near(), meta: meta() },
-        Query::IngressHealth { service: service(), passing: false, near: near(), meta: meta() },
+        Query::MeshNodes { service: service(), tags: Vec::new(), near: near(), meta: meta() },
+        Query::MeshHealth {
+            service: service(),
+            tags: Vec::new(),
+            passing: false,
+            near: near(),
+            meta: meta(),
+        },
+        Query::IngressHealth {
+            service: service(),
+            tags: Vec::new(),
+            passing: false,
+            near: near(),
+            meta: meta(),
+        },
     ]
 }
 

@@ -194,9 +194,27 @@ fn subscribers() -> Vec<Subscriber> {
         (health("db", false), ""),
         (health("DB", true), "Service.Port != 2"),
         (Query::AllHealth { tags: tags(), passing: false, meta: rack() }, ""),
-        (Query::MeshHealth { service: db(), passing: false, near: near(), meta: meta() }, ""),
-        (Query::IngressHealth { service: db(), passing: true, near: near(), meta: meta() }, ""),
-        (Query::MeshNodes { service: db(), near: near(), meta: rack() }, ""),
+        (
+            Query::MeshHealth {
+                service: db(),
+                tags: Vec::new(),
+                passing: false,
+                near: near(),
+                meta: meta(),
+            },
+            "",
+        ),
+        (
+            Query::IngressHealth {
+                service: db(),
+                tags: Vec::new(),
+                passing: true,
+                near: near(),
+                meta: meta(),
+            },
+            "",
+        ),
+        (Query::MeshNodes { service: db(), tags: Vec::new(), near: near(), meta: rack() }, ""),
         (
             Query::ServiceNodes { service: db(), tags: tags(), near: near(), meta: meta() },
             "ServicePort != 2",
@@ -210,6 +228,7 @@ fn subscribers() -> Vec<Subscriber> {
         (
             imported(Query::MeshHealth {
                 service: db(),
+                tags: Vec::new(),
                 passing: false,
                 near: near(),
                 meta: meta(),

@@ -39,6 +39,7 @@ struct Activity {
 fn probe((datacenter, token): Owner) -> Arc<CachedView> {
     let query = Query::MeshNodes {
         service: PROBED_SERVICE.into(),
+        tags: Vec::new(),
         near: Default::default(),
         meta: Default::default(),
     };
