@@ -3,8 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use model::DEFAULT_NAMESPACE;
-use model::protection::unknown_keys;
+use model::protection::{lost_destinations, unknown_keys};
 
 use crate::gateway::Detail;
 use crate::limits::REPORTS_MAX;
@@ -19,22 +18,11 @@ impl Snapshot<'_> {
         let of_upstreams =
             self.upstreams.iter().flat_map(|it| it.ignored.iter().map(|key| (&it.id, key)));
         let of_upstreams = of_upstreams.map(|(id, key)| format!("{key} of the upstream {id}"));
-        let proxy = &self.settings.proxy;
-        let has_namespace = |it: &model::Upstream| {
-            !matches!(it.destination_namespace.as_str(), "" | DEFAULT_NAMESPACE)
-        };
-        let unsupported = [
-            ("DestinationNamespace", proxy.upstreams.iter().any(has_namespace)),
-            ("DestinationPort", proxy.upstreams.iter().any(|it| !it.destination_port.is_empty())),
-            ("LocalServicePorts", !proxy.local_service_ports.is_empty()),
-        ];
-        let unsupported =
-            unsupported.into_iter().filter_map(|(field, is_given)| is_given.then_some(field));
         self.ignored
             .iter()
             .cloned()
             .chain(unknown_keys(&self.proxy.service.proxy.config, &crate::proxy_keys()))
-            .chain(unsupported.map(str::to_owned))
+            .chain(lost_destinations(&self.settings.proxy).map(str::to_owned))
             .chain(of_upstreams)
             .chain(crate::patches::invalid(self, false))
             .chain(crate::peers::unreachable(self))

@@ -73,11 +73,11 @@ pub fn proxy_refusal(settings: &ProxySettings) -> Option<String> {
         Some(format!("Upstreams.Config.{error}"))
     };
     let error = unsupported(&settings.config, &settings.envoy_extensions).or_else(of_upstreams);
-    Some(format!("Proxy.{}", error.or_else(|| lost_destination(settings).map(misrouted))?))
+    Some(format!("Proxy.{}", error.or_else(|| lost_destinations(settings).next().map(misrouted))?))
 }
 
-/// Returns the first field that names a port or a namespace, which no proxy can select.
-fn lost_destination(settings: &ProxySettings) -> Option<&'static str> {
+/// Returns the fields that name a port or a namespace, which no proxy can select.
+pub fn lost_destinations(settings: &ProxySettings) -> impl Iterator<Item = &'static str> {
     let upstreams = || settings.upstreams.iter();
     let has_namespace =
         |it: &Upstream| !matches!(it.destination_namespace.as_str(), "" | DEFAULT_NAMESPACE);
@@ -86,7 +86,7 @@ fn lost_destination(settings: &ProxySettings) -> Option<&'static str> {
         ("Upstreams.DestinationPort", upstreams().any(|it| !it.destination_port.is_empty())),
         ("LocalServicePorts", !settings.local_service_ports.is_empty()),
     ];
-    fields.into_iter().find_map(|(field, is_given)| is_given.then_some(field))
+    fields.into_iter().filter_map(|(field, is_given)| is_given.then_some(field))
 }
 
 /// Returns the error for a listener or cluster in Envoy's JSON that is not one.
