@@ -140,9 +140,6 @@ pub(crate) fn check_query(query: &Query) -> Result<(), Excess> {
         | Query::Nodes { .. }
         | Query::Services { .. }
         | Query::NodeServices { .. }
-        | Query::MeshNodes { .. }
-        | Query::MeshHealth { .. }
-        | Query::IngressHealth { .. }
         | Query::NodeChecks { .. }
         | Query::ServiceChecks { .. }
         | Query::ChecksInState { .. }
