@@ -348,3 +348,18 @@ fn a_clone_that_would_not_be_as_stated_is_refused() {
     }
     agent.put(&path, r#"{"AccessorID":"","Description":"a","Local":false,"Policies":null}"#);
 }
+
+#[test]
+fn a_change_for_one_agent_is_refused_by_the_others() {
+    let agent = start();
+    agent.put("/v1/agent/service/register", r#"{"Name":"web"}"#);
+    let changes =
+        ["maintenance?enable=1&", "service/maintenance/web?enable=1&", "service/deregister/web?"];
+    for change in changes {
+        assert_eq!(send(&agent, "PUT", &format!("/v1/agent/{change}node=n2"), "").status, 409);
+    }
+    assert_eq!(agent.get_json("/v1/agent/checks"), json!({}));
+    for change in changes {
+        agent.put(&format!("/v1/agent/{change}node=N1"), "");
+    }
+}

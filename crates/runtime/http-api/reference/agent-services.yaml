@@ -85,6 +85,9 @@ endpoints:
     "passing"
 
 - name: PUT /v1/agent/service/maintenance/{id}
+  parameters:
+    node: '**Concord only.** Name of the agent that the request is meant for. Any other agent
+      answers with status 409, for example behind a load balancer.'
   permission: '`service:write`'
   about: '[Maintenance mode](../../guides/maintenance.md) adds a critical check, which takes the
     instance out of DNS until you turn maintenance mode off.'
@@ -145,6 +148,9 @@ endpoints:
     $ curl -X PUT localhost:8500/v1/agent/check/deregister/queue
 
 - name: PUT /v1/agent/service/deregister/{id}
+  parameters:
+    node: '**Concord only.** Name of the agent that the request is meant for. Any other agent
+      answers with status 409, for example behind a load balancer.'
   permission: '`service:write`'
   about: Its checks and its sidecar are removed too. A service from a configuration file is
     registered again at the next reload, unless you remove it from the file.

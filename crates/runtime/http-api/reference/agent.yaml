@@ -96,6 +96,9 @@ endpoints:
     $ curl -X PUT 'localhost:8500/v1/agent/force-leave/n2?prune'
 
 - name: PUT /v1/agent/maintenance
+  parameters:
+    node: '**Concord only.** Name of the agent that the request is meant for. Any other agent
+      answers with status 409, for example behind a load balancer.'
   permission: '`node:write`'
   about: '[Maintenance mode](../../guides/maintenance.md) takes all services on the node out of DNS
     until you turn maintenance mode off.'

@@ -494,7 +494,7 @@ pub static ROUTES: &[Route] = routes! {
     }
     "/v1/agent/reload": OWN => { PUT Agent(Write) in Cluster [] => agent::reload }
     "/v1/agent/maintenance": OWN => {
-        PUT Node(Write) in Cluster ["enable reason"] => agent::maintenance,
+        PUT Node(Write) in Cluster ["enable reason node"] => agent::maintenance,
     }
     "/v1/agent/services": OWN => { GET Objects ["filter address"] => agent::services }
     "/v1/agent/service/": OWN.suffix(LocalName) => {
@@ -504,10 +504,10 @@ pub static ROUTES: &[Route] = routes! {
         PUT Objects ["replace-existing-checks address"] => agent::register_service,
     }
     "/v1/agent/service/deregister/": OWN.suffix(LocalName) => {
-        PUT Objects ["address"] => agent::deregister_service,
+        PUT Objects ["address node"] => agent::deregister_service,
     }
     "/v1/agent/service/maintenance/": OWN.suffix(LocalName) => {
-        PUT Objects ["enable reason address"] => agent::service_maintenance,
+        PUT Objects ["enable reason address node"] => agent::service_maintenance,
     }
     "/v1/agent/service-owner": OWN => { PUT Objects ["address"] => agent::change_owner }
     "/v1/agent/health/service/id/": OWN.suffix(LocalName) => {

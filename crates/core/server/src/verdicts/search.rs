@@ -12,7 +12,6 @@ use state::{Instance, View};
 use verdict::Health;
 
 use super::health::HealthEvaluator;
-use super::instances::of_instance;
 use crate::acl::Caller;
 use crate::acl::visibility::can_read_instance;
 
@@ -140,7 +139,6 @@ fn match_instance<'a>(words: &Words<'_>, instance: &'a Instance) -> Option<Searc
         service: &service.service,
         node: &node.node,
         matched: if matched == &*service.id { "" } else { matched }.to_owned(),
-        health: of_instance(instance),
         ..SearchMatch::default()
     })
 }

@@ -154,8 +154,20 @@ pub async fn register_service(call: &mut Call<'_>) -> HttpResult {
     registered(call).await
 }
 
+/// Refuses a request for the agent in `?node` that a load balancer has sent to another one.
+fn require_named_agent(call: &Call<'_>) -> Result<(), Failure> {
+    match call.query.get("node") {
+        Some(node) if !model::same_name(node, &call.state.node_name) => Err(Failure::new(
+            StatusCode::CONFLICT,
+            "this is not the agent in ?node; send the request to the address of that agent",
+        )),
+        _ => Ok(()),
+    }
+}
+
 /// `PUT /v1/agent/service/deregister/:id`
 pub async fn deregister_service(call: &Call<'_>) -> HttpResult {
+    require_named_agent(call)?;
     let id = ServiceId::from(Key::of(call).id);
     let removal = || SharedChange::DeregisterService(id.clone());
     if shared::change(call, Named::Service(&id), removal).await? {
@@ -168,6 +180,7 @@ pub async fn deregister_service(call: &Call<'_>) -> HttpResult {
 
 /// `PUT /v1/agent/service/maintenance/:id`
 pub async fn service_maintenance(call: &Call<'_>) -> HttpResult {
+    require_named_agent(call)?;
     let id = ServiceId::from(Key::of(call).id);
     if id.is_empty() {
         return Err(Failure::bad_request("Missing service ID"));
@@ -194,6 +207,7 @@ pub async fn service_maintenance(call: &Call<'_>) -> HttpResult {
 
 /// `PUT /v1/agent/maintenance`
 pub async fn maintenance(call: &Call<'_>) -> HttpResult {
+    require_named_agent(call)?;
     let enable = enable_of(call)?;
     let author = authorize::author(call).await?;
     call.state
