@@ -234,7 +234,11 @@ fn run(parsed: &Parsed) -> Outcome {
         );
     }
     let found = with_agent(parsed, |client| async move {
-        let bootstrap = bootstrap(parsed, &client).await?;
+        let mut bootstrap = bootstrap(parsed, &client).await?;
+        // A printed configuration may be for another machine, and a hot restart inherits the ports.
+        if !parsed.is_set(BOOTSTRAP) && !parsed.args.iter().any(|it| it.contains("restart-epoch")) {
+            super::metrics_ports::leave_out_taken(&mut bootstrap.config);
+        }
         let document = bootstrap.document(&variable)?;
         Ok(Report::line(serde_json::to_string_pretty(&document).unwrap_or_default()))
     })?;

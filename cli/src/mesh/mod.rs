@@ -8,6 +8,7 @@ pub mod expose;
 mod gateway;
 mod grpc_address;
 pub mod intention;
+mod metrics_ports;
 #[cfg(target_os = "linux")]
 pub mod node_proxy;
 pub mod proxy;

@@ -78,10 +78,8 @@ fn a_second_envoy_names_the_ports_that_the_first_one_has() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let agent = Agent::server(&Program::ours(), &["-node=n1", GRPC]);
     let [metrics, upstream] = [9102, 9001].map(|port| agent.address().port(port));
-    let set_config = |config| {
-        set_entry(&agent, &entry("proxy-defaults", "global", json!({"Config": config})));
-    };
-    set_config(json!({"envoy_prometheus_bind_addr": metrics}));
+    let defaults = json!({"Config": {"envoy_prometheus_bind_addr": metrics}});
+    set_entry(&agent, &entry("proxy-defaults", "global", defaults));
     register(&agent, "web", 81, 21000, &[("api", 9001)]);
     register(&agent, "shop", 82, 21001, &[("api", 9001)]);
     let web = RunningEnvoy::start(&agent, "web", 19000, dir.path());
@@ -96,8 +94,6 @@ fn a_second_envoy_names_the_ports_that_the_first_one_has() {
     };
     let shop = RunningEnvoy::start(&agent, "shop", 19001, dir.path());
     names(metrics, &|| shop.log());
-
-    set_config(json!({}));
-    let _shop = RunningEnvoy::start(&agent, "shop", 19002, dir.path());
+    // It runs without that listener, and so gets to its upstream.
     names(upstream, &|| agent.get_json("/v1/agent/connect/proxies").to_string());
 }
