@@ -18,7 +18,7 @@ use crate::flags::{Parsed, parse};
 /// Directory in which the agent stores its data.
 pub(super) struct DataDir {
     pub(super) path: PathBuf,
-    /// Reason why `data_dir` in a file does not apply.
+    /// Reason why `data_dir` in a file, or the volume of the image, is not used.
     pub(super) notice: Option<String>,
     origin: Origin,
 }
@@ -46,6 +46,9 @@ impl DataDir {
         if let Some(path) = of_arguments(&parsed) {
             return Ok(Self { path: path.into(), notice: None, origin: Origin::Arguments });
         }
+        if let Some(pipe) = super::piped_config(&parsed) {
+            bail!("{pipe} can only be read once, so its data_dir is unknown here; add -data-dir");
+        }
         let inputs = agent::inputs(&parsed, &[], local).unwrap_or_default().0;
         let setting =
             inputs.files.iter().rev().find_map(|file| Some((file.data_dir()?, &file.name)));
@@ -67,15 +70,14 @@ impl DataDir {
             }
             // A file that was written for Consul's image can name a place that nobody has mounted.
             (false, false)
-                if form == Form::Short
-                    && !wanted.exists()
-                    && !is_on_volume(wanted)
-                    && is_on_volume(default) =>
+                if form == Form::Short && !is_on_volume(wanted) && is_on_volume(default) =>
             {
                 format!("{path} would vanish with the container; mount a volume there")
             }
             (false, _) => {
-                return Ok(Self { path: path.into(), notice: None, origin: Origin::File });
+                let notice = (form == Form::Short && is_on_volume(default))
+                    .then(|| format!("using {path}, the data_dir in {file}, instead of {used}"));
+                return Ok(Self { path: path.into(), notice, origin: Origin::File });
             }
         };
         Ok(of_image(Some(format!(

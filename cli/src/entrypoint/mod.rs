@@ -15,7 +15,7 @@ use raft::storage::RaftFiles;
 use self::data_dir::DataDir;
 use super::agent::{self, CONFIG_DIR, CONFIG_FILE, flags};
 use super::command::{self, StartAgent};
-use super::flags::parse;
+use super::flags::{Parsed, parse};
 use super::user::{effective_user, restart_as};
 use super::{COMMANDS, sources};
 
@@ -115,6 +115,13 @@ fn run_agent(form: Form, words: &[String], start: StartAgent) -> Result<ExitCode
     Ok(start(&words, environment.local_config()))
 }
 
+/// Returns a configuration file such as `/dev/stdin`, which would be empty for the agent if the entry
+/// point read it first.
+fn piped_config(parsed: &Parsed) -> Option<&str> {
+    let mut paths = parsed.values(CONFIG_FILE).chain(parsed.values(CONFIG_DIR));
+    paths.find(|path| std::fs::metadata(path).is_ok_and(|it| !it.is_file() && !it.is_dir()))
+}
+
 /// Reports whether the effective user is root or unknown.
 fn may_be_root() -> bool {
     effective_user().is_none_or(|user| user == 0)
@@ -162,7 +169,7 @@ impl Environment {
 
     /// Returns a notice about the files of the configuration directory that `words` leave out.
     fn unread_files(&self, words: &[String]) -> Option<String> {
-        let parsed = parse(&flags(), words).ok()?;
+        let parsed = parse(&flags(), words).ok().filter(|it| piped_config(it).is_none())?;
         let read = agent::inputs(&parsed, &[], None).ok()?.0.files;
         let is_read = |name: &String| read.iter().any(|it| Path::new(&it.name) == Path::new(name));
         let all = sources::read(self.config_dir.to_str()?, None).ok()?.sources;

@@ -1,6 +1,7 @@
 //! Tests of the container image's entrypoint without a container.
 
 use std::ffi::OsStr;
+use std::io::Write as _;
 use std::net::TcpStream;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
@@ -298,4 +299,24 @@ fn a_configuration_that_is_not_utf8_is_refused() {
         .output();
     let text = String::from_utf8_lossy(&output.expect("it starts").stderr).into_owned();
     assert!(text.contains("CONSUL_LOCAL_CONFIG is not valid UTF-8"), "{text}");
+}
+
+#[test]
+fn a_configuration_in_a_pipe_is_left_to_the_agent() {
+    let dir = dir();
+    let run = |more: &[&str]| {
+        let mut command = entrypoint(dir.path());
+        command.env("CONSUL_DISABLE_PERM_MGMT", "1");
+        command.args(["consul", "agent", "-config-format=hcl", "-config-file=/dev/stdin"]);
+        // This error stops an agent that has not seen the file.
+        command.arg("-bootstrap");
+        command.args(more).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut child = command.spawn().expect("it starts");
+        // The entry point may have refused the pipe already.
+        let _ = child.stdin.take().expect("a pipe").write_all(b"no_such_setting = 1");
+        let output = child.wait_with_output().expect("it ends");
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+    };
+    assert!(run(&[]).contains("add -data-dir"));
+    assert!(run(&["-data-dir=data"]).contains("no_such_setting"));
 }
