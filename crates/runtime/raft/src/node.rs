@@ -704,7 +704,8 @@ impl RaftNode {
         });
         // The target stores the last entries and its vote before this server hears of it. A second
         // target in that time would split the votes, whereas a repetition does no harm.
-        let vote_time = self.log.vote_time();
+        // Writes wait during a transfer, so one stall of a fast disk must not extend it.
+        let vote_time = self.log.vote_time().min(3 * self.log.typical_write());
         let attempt = self.settings.election_time() / 2;
         let attempts = 1 + (vote_time.as_millis() / attempt.as_millis()) as usize;
         let give_up = Instant::now() + limit + VOTES_PER_ELECTION * vote_time;
