@@ -269,7 +269,11 @@ fn each_named_object_is_deregistered_and_each_named_check_binds_a_session() {
     }
     assert_eq!(agent.get_json("/v1/session/list").as_array().map(Vec::len), Some(2));
     agent.put("/v1/catalog/deregister", r#"{"Node":"web","ServiceID":"edge","CheckID":"disk"}"#);
-    agent.put("/v1/catalog/deregister", r#"{"Node":"web","ServiceID":"web","CheckID":"alive"}"#);
+    let token = agent.put("/v1/acl/token", r#"{"ServiceIdentities":[{"ServiceName":"web"}]}"#);
+    let token: Value = serde_json::from_str(&token).expect("a token");
+    let of_web =
+        format!("/v1/catalog/deregister?token={}", token["SecretID"].as_str().expect("set"));
+    agent.put(&of_web, r#"{"Node":"web","ServiceID":"web","CheckID":"alive"}"#);
     assert_eq!(agent.get_json("/v1/catalog/node/web")["Services"], json!({}));
     assert_eq!(agent.get_json("/v1/health/node/web"), json!([]));
     assert_eq!(agent.get_json("/v1/session/list"), json!([]));

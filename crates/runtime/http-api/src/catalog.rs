@@ -31,12 +31,22 @@ pub async fn deregister(call: &mut Call<'_>) -> HttpResult {
     let deregistration: Deregistration = local_change(call).await?;
     call.audit(|| [audit_log::of_deregistration(&deregistration)]);
     let datacenter = call.datacenter_or(&deregistration.datacenter);
-    // A command removes one object, and the check may belong to the node or to another instance.
-    if !deregistration.service_id.is_empty() && !deregistration.check_id.is_empty() {
-        let check = Deregistration { service_id: ServiceId::default(), ..deregistration.clone() };
-        call.write_in(&datacenter, Write::Deregister(check)).await?;
+    // A command removes one object, and the check may belong to the node or to another instance. It
+    // goes last, because an instance without its failing check would count as healthy.
+    let has_both = !deregistration.service_id.is_empty() && !deregistration.check_id.is_empty();
+    let check = has_both
+        .then(|| Deregistration { service_id: ServiceId::default(), ..deregistration.clone() });
+    let is_done = call.write_in(&datacenter, Write::Deregister(deregistration)).await?;
+    if let Some(check) = check {
+        let removal = operation::write(Write::Deregister(check));
+        match call.state.backend.send(&datacenter, call.token(), removal).await {
+            // It was removed with its instance.
+            Err(error) if error.is_not_registered => {}
+            Err(error) => return Err(error.into()),
+            Ok(_) => {}
+        }
     }
-    Ok(Reply::boolean(call.write_in(&datacenter, Write::Deregister(deregistration)).await?))
+    Ok(Reply::boolean(is_done))
 }
 
 /// Decodes a change of the local catalog.
