@@ -35,7 +35,9 @@ pub(crate) fn parse(command: &Command, words: &[String]) -> Result<Parsed> {
     let mut parsed = Parsed::default();
     let mut rest = words;
     while program_at.is_none_or(|(_, count)| parsed.args.len() < *count) {
-        if command.name == STORES_A_VALUE && parsed.args.len() == 1 {
+        // As the last word, `--` is the value itself.
+        let is_value = !(ends_flags(rest) && rest.len() > 1);
+        if command.name == STORES_A_VALUE && parsed.args.len() == 1 && is_value {
             refuse_flag_as_value(&table, rest.first().map_or("", String::as_str))?;
         } else {
             rest = take_flags(&table, rest, &mut parsed)?;
@@ -124,6 +126,7 @@ mod tests {
             ("kv copy", "a -- -stale", "", "a -stale"),
             ("kv put", "k -5 -flags=1", "flags", "k -5"),
             ("kv put", "k --", "", "k --"),
+            ("kv put", "k -- -base64", "", "k -base64"),
             ("kv put", "-- k -cas", "", "k -cas"),
             ("exec", "-verbose df -h -verbose", "verbose", "df -h -verbose"),
             ("lock", "p -n=2 ls -n -- x", "n", "p ls -n -- x"),

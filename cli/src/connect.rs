@@ -76,18 +76,17 @@ fn address(parsed: &Parsed, set: &dyn Fn(&str) -> Option<String>) -> Result<Stri
 }
 
 /// Returns the token, from the first of: -token-file, -token, `CONSUL_HTTP_TOKEN_FILE`,
-/// `CONSUL_HTTP_TOKEN`. An empty flag or file is an error, because the request would otherwise run
-/// with another token, which can have more permissions.
+/// `CONSUL_HTTP_TOKEN`. An empty file is an error, because the request would otherwise run with
+/// another token, which can have more permissions. An empty flag is unset, like an empty variable or
+/// header: scripts pass `-token="$TOKEN"` also to clusters without ACLs.
 pub fn token(parsed: &Parsed, set: &dyn Fn(&str) -> Option<String>) -> Result<String> {
     let from_file = |path: &str| {
         text_file::read_token(path).map_err(|error| {
             anyhow!("Error loading token file: open {path}: {}", client::os_error_text(&error))
         })
     };
-    match (parsed.value(TOKEN_FILE), parsed.value(TOKEN), set("CONSUL_HTTP_TOKEN_FILE")) {
-        (Some(""), ..) => bail!("-token-file is empty; name a file, or leave the flag out"),
+    match (parsed.text(TOKEN_FILE), parsed.text(TOKEN), set("CONSUL_HTTP_TOKEN_FILE")) {
         (Some(path), ..) => from_file(path),
-        (None, Some(""), _) => bail!("-token is empty; pass a token, or leave the flag out"),
         (None, Some(token), _) => Ok(token.to_owned()),
         (None, None, Some(path)) => from_file(&path),
         (None, None, None) => Ok(set("CONSUL_HTTP_TOKEN").unwrap_or_default()),
@@ -206,7 +205,7 @@ mod tests {
                 "flag",
             ),
             (&[], &[("CONSUL_HTTP_TOKEN_FILE", &two), ("CONSUL_HTTP_TOKEN", "env")], "env-file"),
-            (&[], &[("CONSUL_HTTP_TOKEN", "env")], "env"),
+            (&[("token", ""), ("token-file", "")], &[("CONSUL_HTTP_TOKEN", "env")], "env"),
             (&[], &[], ""),
         ] {
             let variable = |name: &str| {
@@ -231,9 +230,7 @@ mod tests {
             (vec![("http-addr", "nonsense address")], "not of the form"),
             (vec![("namespace", "x")], "there are no namespaces"),
             (vec![("partition", "x")], "there are no partitions"),
-            (vec![("token", "")], "-token is empty"),
             (vec![("token", "\u{feff}secret")], "the token is blank or contains"),
-            (vec![("token-file", "")], "-token-file is empty"),
             (vec![("token", "flag"), ("token-file", "/dev/null")], "the file is empty"),
             (vec![("token-file", "/nonexistent")], "open /nonexistent: no such file or directory"),
         ] {

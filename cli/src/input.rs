@@ -55,16 +55,14 @@ pub fn json(text: &str) -> Result<Json> {
     Ok(json)
 }
 
-/// Returns the values of a flag `-meta`, each of which must be `key=value` with a new key.
+/// Returns the values of a flag `-meta`, each of which must be `key=value`.
 pub fn meta<'a>(texts: impl Iterator<Item = &'a str>) -> Result<TextMap> {
     let mut meta = TextMap::new();
     for text in texts {
         let Some((key, value)) = text.split_once('=') else {
             bail!("invalid value {text:?} for flag -meta: Missing \"=\" value in argument: {text}");
         };
-        if meta.insert(key.to_owned(), value.to_owned()).is_some_and(|old| old != value) {
-            bail!("-meta sets {key:?} more than once; keep only one");
-        }
+        meta.insert(key.to_owned(), value.to_owned());
     }
     Ok(meta)
 }

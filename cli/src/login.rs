@@ -82,20 +82,11 @@ fn required(parsed: &Parsed, flag: Flag) -> Result<&str> {
 }
 
 fn run(parsed: &Parsed) -> Outcome {
-    if !parsed.args.is_empty() {
-        bail!("Should have no non-flag arguments.");
-    }
     let method = required(parsed, METHOD)?;
     let sink = Path::new(required(parsed, TOKEN_SINK_FILE)?);
     let meta = input::meta(parsed.values(META)).map_err(|error| usage_error(error.to_string()))?;
     let meta = model::to_value(&meta);
     let is_oidc = parsed.text(TYPE) == Some("oidc");
-    if is_oidc && parsed.text(BEARER_TOKEN_FILE).is_some() {
-        bail!("-{BEARER_TOKEN_FILE} has no effect with -type=oidc; leave one of them out");
-    }
-    if !is_oidc && parsed.text(OIDC_CALLBACK_LISTEN_ADDR).is_some() {
-        bail!("-{OIDC_CALLBACK_LISTEN_ADDR} requires -type=oidc");
-    }
     let bearer = if is_oidc { String::new() } else { credential(parsed)? };
     with_agent(parsed, async |client| {
         let token = if is_oidc {

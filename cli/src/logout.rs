@@ -1,6 +1,6 @@
 //! `consul logout`.
 
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 
 use super::command::{Command, Outcome, Report, Run, SharedFlags};
 use super::connect::{query_options, with_agent};
@@ -19,9 +19,6 @@ pub const COMMAND: Command = Command {
 };
 
 fn run(parsed: &Parsed) -> Outcome {
-    if !parsed.args.is_empty() {
-        bail!("Should have no non-flag arguments.");
-    }
     with_agent(parsed, async |client| {
         let gone = client.logout(&query_options(parsed).datacenter).await;
         gone.context("Error destroying token")?;

@@ -272,13 +272,8 @@ fn a_token_is_never_replaced_by_the_default_token() {
         shell.write("token", content);
         faults.extend(shell.unless_refused("kv delete -token-file=token key", &[reason]));
     }
-    for (flag, reason) in [
-        ("-token=", "is empty"),
-        ("-token-file=", "is empty"),
-        (&format!("-token=\u{feff}{READER}"), "byte order mark"),
-    ] {
-        faults.extend(shell.unless_refused(&format!("kv delete {flag} key"), &[reason]));
-    }
+    let marked_flag = format!("kv delete -token=\u{feff}{READER} key");
+    faults.extend(shell.unless_refused(&marked_flag, &["byte order mark"]));
     assert_no(&faults);
     assert_eq!(shell.succeeds("kv get key"), "value\n");
 }
