@@ -106,7 +106,7 @@ fn mesh() -> Vec<Subject> {
             kind: "ConsulConfigEntry",
             specs: json!([
                 {"kind": "service-defaults", "name": "gitops-defaults", "entry": {"protocol": "http"}},
-                {"entry": {"Protocol": "http2", "Colour": "unknown to Consul"}},
+                {"entry": {"Protocol": "http2", "LocalConnectTimeoutMs": 500}},
             ]),
             needs: &[],
             list: ("config/service-defaults", "Name"),

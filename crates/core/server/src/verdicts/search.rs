@@ -59,7 +59,7 @@ struct SearchMatch<'a> {
     node: &'a str,
     /// Tag, address, node ID or metadata value that matches; empty for a match by name.
     matched: String,
-    /// Health of a service or node, or of the checks of an instance; `none` for a key.
+    /// Health of a service or node; `none` for an instance or a key.
     health: Health,
 }
 
