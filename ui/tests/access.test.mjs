@@ -151,6 +151,7 @@ it("signs in through an OIDC provider, and out again", async () => {
   await page.getByRole("button", { name: /^Token/ }).click();
   await page.getByRole("button", { name: "Sign out" }).click();
   await page.getByText("Sign in to see this page").waitFor();
+  await page.getByText("You signed out.").waitFor();
   assert.equal(await made(), 0);
   assert.equal(await page.evaluate(() => localStorage.getItem("concord:token")), null);
 });

@@ -106,6 +106,20 @@ describe("a dialog", () => {
     assert.equal(await stored("members/two"), "x");
   });
 
+  it("asks before it replaces the secret of a pending peering", async () => {
+    await agent.request("GET", "/v1/connect/ca/roots?index=1&wait=60s");
+    await agent.request("POST", "/v1/peering/token", { PeerName: "pending" });
+    await view.goto("dc1/peers");
+    await press("Create");
+    await view.page.getByLabel("Name of the peer").fill("pending");
+    await choose("Generate token");
+    await dialog().getByText("already exists, and is pending").waitFor();
+    const token = view.page.getByRole("region", { name: "Peering token" });
+    assert.equal(await token.count(), 0);
+    await choose("Replace");
+    await token.waitFor();
+  });
+
   it("does not deregister an instance that was registered again", async () => {
     const register = (Port) => agent.put("/v1/catalog/register", { Node: "db", Address: "10.0.0.5", Service: { Service: "pg", Port } });
     await register(1);
@@ -143,6 +157,18 @@ describe("an import", () => {
   });
 });
 
+describe("an import of the same values", () => {
+  it("asks only for the keys whose expiration time it changes", async () => {
+    for (const key of ["ttl/added", "ttl/never", "ttl/removed?ttl=1h", "ttl/moved?ttl=1h", "ttl/same?ttl=1h"]) await agent.put(`/v1/kv/${key}`, "x");
+    const times = { added: "2099-01-01T00:00:00Z", never: undefined, removed: undefined, moved: "2099-01-01T00:00:00Z", same: (await entry("ttl/same")).ExpireTime };
+    const file = Object.entries(times).map(([name, expire_time]) => ({ key: `ttl/${name}`, flags: 0, value: btoa("x"), expire_time }));
+    await view.goto("dc1/kv");
+    await view.page.locator('input[type="file"]').setInputFiles({ name: "keys.json", mimeType: "application/json", buffer: Buffer.from(JSON.stringify(file)) });
+    assert.equal(await dialog().getByRole("region", { name: "Affected objects" }).innerText(), "ttl/added\nttl/moved\nttl/removed");
+    assert.ok((await entry("ttl/removed")).ExpireTime);
+  });
+});
+
 describe("the editor of a key", () => {
   async function edit(key, value) {
     await agent.put(`/v1/kv/${key}`, value);
@@ -157,6 +183,28 @@ describe("the editor of a key", () => {
     await press("Save");
     await outcome();
     assert.equal(await stored("mixed"), "a\r\nb\nc\rd!");
+  });
+
+  it("keeps the typed value of a key that has expired", async () => {
+    // A real key with a short TTL could be gone before its editor is open.
+    const expiring = [{ Key: "brief", Value: btoa("text"), Flags: 0, LockIndex: 0, CreateIndex: 5, ModifyIndex: 5, ExpireTime: new Date().toISOString() }];
+    await view.page.route(/v1\/kv\/brief\?/, (route) => route.fulfill({ json: expiring }));
+    await view.goto("dc1/kv?key=brief");
+    await press("Edit");
+    await view.page.getByLabel("Value").fill("typed");
+    await view.page.unrouteAll();
+    await view.page.getByText("Somebody has changed this key").waitFor();
+    await press("Save");
+    await choose("Use my version");
+    await view.page.getByText("without an expiration time").waitFor();
+    await press("Save");
+    await outcome();
+    assert.deepEqual([await stored("brief"), (await entry("brief")).ExpireTime], ["typed", undefined]);
+  });
+
+  it("quotes a name in the command for a key that browsers cannot request", async () => {
+    await view.goto(`dc1/kv?key=${encodeURIComponent("../a';id")}`);
+    await view.page.getByText(`consul kv get -- '../a'\\'';id'`).waitFor();
   });
 
   it("shows the flags and the bytes of a conflict, and undoes to them", async () => {

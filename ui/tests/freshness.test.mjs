@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { after, before, it } from "node:test";
 import { ACL, Agent, checkPage, openPage, SECRET, startBrowser } from "./agent.mjs";
 
-const SERVER = { acl: ACL, autopilot: { server_stabilization_time: "100ms" }, performance: { raft_multiplier: 3 } };
+const SERVER = { acl: ACL, encrypt: btoa("k".repeat(32)), autopilot: { server_stabilization_time: "100ms" }, performance: { raft_multiplier: 3 } };
 let agent;
 let second;
 let browser;
@@ -72,8 +72,108 @@ signedIn("names the token, and hides all values when it is deleted", "kv?key=app
   await page.getByRole("button", { name: "Token: successor" }).waitFor();
 });
 
+signedIn("hides a value when its policy is edited", "kv?key=app/password", async ({ page }) => {
+  const { Policies, SecretID } = await tokenWith("revoked", 'key_prefix "" { policy = "read" }');
+  const waiting = page.waitForRequest((request) => /kv\/app\/password.*wait=/.test(request.url()) && request.headers()["x-consul-token"] === SecretID);
+  await signIn(page, SecretID);
+  await waiting;
+  await page.getByText("hunter2").waitFor();
+  await agent.put(`/v1/acl/policy/${Policies[0].ID}`, { Name: "revoked", Rules: "" });
+  await page.getByText("hunter2").waitFor({ state: "detached" });
+});
+
+signedIn("forgets the token before the logout is answered", "kv?key=app/password", async ({ page }) => {
+  await page.getByText("hunter2").waitFor();
+  await page.route(/acl\/logout/, () => {});
+  await page.getByRole("button", { name: /^Token/ }).click();
+  const [logout] = await Promise.all([page.waitForRequest(/acl\/logout/), page.getByRole("button", { name: "Sign out" }).click()]);
+  assert.equal(await page.evaluate(() => localStorage.getItem("concord:token")), null);
+  assert.deepEqual([new URL(logout.url()).search, logout.headers()["x-consul-token"]], ["?dc=dc1", SECRET]);
+});
+
+signedIn("clears a typed gossip key and peering token at a sign-out", "cluster?tab=gossip", async ({ page }) => {
+  const other = await page.context().newPage();
+  await other.goto(`${agent.url}/ui/dc1/peers`);
+  await other.getByRole("button", { name: "Establish" }).click();
+  await other.getByLabel("Peering token").fill("confidential");
+  await page.getByRole("button", { name: "Generate" }).click();
+  assert.notEqual(await page.getByLabel("New key").inputValue(), "");
+  await page.getByRole("button", { name: /^Token/ }).click();
+  await page.getByRole("button", { name: "Sign out" }).click();
+  for (const tab of [page, other]) await tab.waitForFunction(() => [...document.querySelectorAll("main input")].every((input) => input.value === ""));
+});
+
+signedIn("says that ACLs hide keys from an export and from the deletion of a folder", "kv?prefix=team/", async ({ page }) => {
+  for (const key of ["team/open", "team/private/a"]) await agent.put(`/v1/kv/${key}`, "x");
+  await signIn(page, (await tokenWith("partial", 'key_prefix "" { policy = "write" } key_prefix "team/private/" { policy = "deny" }')).SecretID);
+  const dialog = page.getByRole("dialog");
+  await page.getByRole("button", { name: "Export" }).click();
+  await dialog.getByText("team/ has keys that your token cannot read. The export has only the 1 key").waitFor();
+  await Promise.all([page.waitForEvent("download"), dialog.getByRole("button", { name: "Export anyway" }).click()]);
+  await page.getByRole("button", { name: "Delete folder" }).click();
+  await dialog.getByText("Those are not deleted").waitFor();
+  await dialog.getByRole("button", { name: "Delete folder" }).click();
+  await page.getByText("1 key was deleted. team/ has keys that your token cannot read.").waitFor();
+  assert.deepEqual((await agent.request("GET", "/v1/kv/team/?keys")).json(), ["team/private/a"]);
+});
+
+signedIn("takes no failed request for an empty answer", "kv", async ({ page, goto }) => {
+  await agent.put("/v1/session/create", { Name: "holder", Behavior: "delete" });
+  await page.route(/\/v1\/(kv\/app\/\?|health\/connect)/, (route) => route.abort());
+  await page.route(/\/v1\/kv\/\?.*locked/, (route) => route.fulfill({ status: 403, body: "Permission denied" }));
+  await goto("dc1/kv?key=app/password");
+  await page.locator(".tree").getByText("not loaded").waitFor();
+  await goto("dc1/services/web/n1/web");
+  await page.getByText("Sidecars: unknown").waitFor();
+  await goto("dc1/sessions?q=holder");
+  await page.getByRole("button", { name: "Invalidate" }).click();
+  await page.getByRole("dialog").getByText("an unknown number of keys").waitFor();
+});
+
+signedIn("keeps typing when somebody deletes the object", "overview", async ({ page, goto }) => {
+  page.on("dialog", (dialog) => dialog.accept());
+  const create = async (kind) => (await agent.put(`/v1/acl/${kind}`, kind === "token" ? {} : { Name: "doomed" })).json();
+  const [policy, role, token] = [await create("policy"), await create("role"), await create("token")];
+  await agent.put("/v1/config", { Kind: "service-defaults", Name: "doomed" });
+  await agent.put("/v1/config", { Kind: "service-intentions", Name: "db", Sources: [{ Name: "web", Action: "deny" }] });
+  const typed = '{"Kind": "service-defaults", "Name": "doomed", "Protocol": "grpc"}';
+  for (const [path, label, object] of [
+    [`acls/policies/${policy.ID}`, "Description", `acl/policy/${policy.ID}`],
+    [`acls/roles/${role.ID}`, "Description", `acl/role/${role.ID}`],
+    [`acls/tokens/${token.AccessorID}`, "Description", `acl/token/${token.AccessorID}`],
+    ["intentions/web/db", "Description", "config/service-intentions/db"],
+    ["config/service-defaults/doomed", "Entry as JSON", "config/service-defaults/doomed"],
+  ]) {
+    await goto(`dc1/${path}`);
+    await page.getByLabel(label).fill(typed);
+    await agent.request("DELETE", `/v1/${object}`);
+    await page.getByText("Somebody has deleted this object").waitFor();
+    assert.equal(await page.getByLabel(label).inputValue(), typed, path);
+  }
+  for (const name of ["Save", "Use my version", "Save"]) await page.getByRole("button", { name }).click();
+  await page.getByText("The entry was saved.").waitFor();
+  assert.equal((await agent.request("GET", "/v1/config/service-defaults/doomed")).json().Protocol, "grpc");
+});
+
+signedIn("refuses identities with datacenters that cannot exist", "acls/roles/new", async ({ page, row }) => {
+  await page.getByLabel("Name").fill("several");
+  for (const [label, wrong, right] of [
+    ["Node identities", "n1:dc1,dc2", "n1:dc1 n1:dc2"],
+    ["Service identities", "web:dc1:dc2", "web:dc1,dc2"],
+    ["Templated policies", "builtin/service:web:dc1:dc2", "builtin/service:web:dc1,dc2 builtin/dns:dc1,dc2"],
+  ]) {
+    await page.getByLabel(label).fill(wrong);
+    await page.getByRole("button", { name: "Save" }).click();
+    await page.getByRole("alert").getByText(`${label}: Write “${wrong}” as`).waitFor();
+    await page.getByLabel(label).fill(right);
+  }
+  await page.getByRole("button", { name: "Save" }).click();
+  await row("node n1:dc2").waitFor();
+});
+
 signedIn("keeps typing through a token that may not read, and through an error", "acls/policies", async ({ page, row }) => {
-  await row("reader").getByRole("link").click();
+  await agent.put("/v1/acl/policy", { Name: "edited", Rules: "" });
+  await row("edited").getByRole("link").click();
   const rules = 'key "a" { policy = "raed" }';
   await page.getByLabel("Rules").fill(rules);
   await signIn(page, (await tokenWith("nobody", "")).SecretID);
@@ -138,7 +238,7 @@ signedIn("shows an outage on the overview, the servers and the timeline", "clust
   await row("n2").getByText("failed").waitFor();
   await row("n1").getByText("unknown without a leader").waitFor();
   await goto("dc1/services/web?tab=timeline");
-  await bar(/passing .* not recorded for \d\d+ seconds$/);
+  await bar(/passing .* not recorded for (\d\d seconds|\d+ minutes?)$/);
   await goto("dc1/overview");
   await quorum.waitFor();
   second.child.kill("SIGCONT");

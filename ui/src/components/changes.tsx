@@ -10,7 +10,8 @@ import type { HistoryCaller, HistoryGap } from "../core/schema";
 import { when } from "../core/time";
 import { type History, stateOf, timeOf } from "../core/timeline";
 import type { Change } from "../core/types";
-import { Await, Card, plural } from "./common";
+import { plural } from "../core/words";
+import { Await, Card } from "./common";
 import { Chip } from "./status";
 import { Age } from "./time";
 

@@ -6,9 +6,9 @@ import { ApiError, messageOf, hasReason } from "../core/api";
 import { connection } from "../core/connection";
 import type { Live } from "../core/live";
 import { Link } from "../core/router";
-import { settings } from "../core/settings";
+import { isAnonymous, settings } from "../core/settings";
 import { clock } from "../core/time";
-import { requestSignIn, token } from "../core/token";
+import { requestSignIn } from "../core/token";
 import { hasUnsaved } from "../core/unsaved";
 import { Icon } from "./icons";
 import { notify } from "./notifications";
@@ -71,9 +71,6 @@ export function Empty({ children }: { children: ComponentChildren }) {
   return <div class="empty">{children}</div>;
 }
 
-/** Reports whether ACLs are enabled and the user has entered no token. */
-export const isAnonymous = () => settings.acls && token() === "";
-
 function SignInPrompt({ subject, children }: { subject: string; children: ComponentChildren }) {
   return (
     <div class="empty prompt">
@@ -120,7 +117,7 @@ export function Problem({ error }: { error: unknown }) {
   );
 }
 
-interface AwaitProps<T> {
+export interface AwaitProps<T> {
   live: Live<T>;
   /** Shown instead of missing data. */
   gone?: ComponentChildren;
@@ -158,6 +155,16 @@ export function Known<T>({ live, permission, children }: { live: Live<T>; permis
   if (data !== undefined && data !== null && live.outdatedSince === undefined) return <>{children(data)}</>;
   if (error === undefined) return <span class="dim">{data === null ? "unknown" : "…"}</span>;
   return <span class="dim">unknown: {error instanceof ApiError && error.denied ? `your token needs ${permission}` : messageOf(error)}</span>;
+}
+
+/** Names a part of the page whose data cannot be read, where its absence would look like an answer. */
+export function Unknown({ subject, live, permission }: { subject: string; live: Live<unknown>; permission: string }) {
+  if (live.error === undefined || connection.value.lostAt !== undefined) return null;
+  return (
+    <p role="status">
+      {subject}: <Known live={live} permission={permission}>{() => null}</Known>
+    </p>
+  );
 }
 
 export function Waiting() {
@@ -253,7 +260,6 @@ export function TextField({ label, value, hint, placeholder, mistake, onInput }:
 }
 
 interface ActionButtonProps {
-  /** Returns `false` if nothing was changed, so that no notification is shown. */
   run: () => Promise<unknown>;
   done?: string;
   children: ComponentChildren;
@@ -279,8 +285,8 @@ export function ActionButton({ run, done, children, kind = "", disabled = false,
     setBusy(true);
     setWrong("");
     try {
-      const kept = (await run()) === false;
-      if (done && !kept) notify(done);
+      await run();
+      if (done) notify(done);
     } catch (error) {
       setWrong(messageOf(error));
     } finally {
@@ -336,10 +342,6 @@ export function Meta({ meta, title }: { meta: Record<string, string> | null | un
       <Facts facts={rows} />
     </Card>
   );
-}
-
-export function plural(count: number, noun: string): string {
-  return `${count} ${noun}${count === 1 ? "" : "s"}`;
 }
 
 /** Reports whether a text contains every word of a search. */

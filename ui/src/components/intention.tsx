@@ -3,7 +3,7 @@
 import { link, Link } from "../core/router";
 import type { Access, AccessVerdict } from "../core/schema";
 import type { Intention } from "../core/types";
-import { plural } from "./common";
+import { plural } from "../core/words";
 import { Chip, type Status } from "./status";
 
 export function intentionLink(dc: string, i: Intention): string {

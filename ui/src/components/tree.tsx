@@ -1,40 +1,52 @@
 // Tree of folders next to the page of a key. Folders are loaded when they are opened.
 
 import { useEffect, useMemo, useRef, useState } from "preact/hooks";
-import { ApiError } from "../core/api";
+import { messageOf } from "../core/api";
 import { kvPath } from "../core/kv";
 import { request, useLive, usePolled } from "../core/live";
 import { link, Link, type Route } from "../core/router";
 import { above, parent, treeNodes } from "../core/tree";
 import { Icon } from "./icons";
 
-async function folder(dc: string, prefix: string, signal: AbortSignal): Promise<string[]> {
+/** The names in a folder, or the error that prevents reading them. */
+interface Folder {
+  prefix: string;
+  names: string[];
+  error?: unknown;
+}
+
+/** Intervals in milliseconds. */
+const RELOAD = 60_000;
+const RETRY = 15_000;
+
+async function folder(dc: string, prefix: string, signal: AbortSignal): Promise<Folder> {
   try {
     const { data } = await request<string[]>(kvPath(prefix), { dc, keys: true, separator: "/" }, signal);
-    return (data ?? []).filter((name) => name !== prefix);
+    return { prefix, names: (data ?? []).filter((name) => name !== prefix) };
   } catch (error) {
-    if (error instanceof ApiError && (error.denied || error.status === 0)) return [];
-    throw error;
+    return { prefix, names: [], error };
   }
 }
 
-/** Returns the names by folder, which are reloaded after each change in the tree. */
-function useNames(dc: string, open: Set<string>): Map<string, string[]> {
+/** Returns the top level and the open folders, which are reloaded after each change in the tree. */
+function useFolders(dc: string, open: Set<string>): Folder[] {
   const top = useLive<string[]>("/v1/kv/", { dc, keys: true, separator: "/" });
-  const load = (signal: AbortSignal) => Promise.all([...open].map(async (prefix) => [prefix, await folder(dc, prefix, signal)] as const));
+  const load = (signal: AbortSignal) => Promise.all([...open].map((prefix) => folder(dc, prefix, signal)));
   const reloads = useMemo(() => ({}), [top.data, [...open].sort().join("\n")]);
-  return new Map([["", top.data ?? []], ...(usePolled(dc, load, 60_000, reloads).data ?? [])]);
+  const every = (folders: Folder[] | null) => (folders?.some(({ error }) => error) ? RETRY : RELOAD);
+  return [{ prefix: "", names: top.data ?? [] }, ...(usePolled(dc, load, every, reloads).data ?? [])];
 }
 
 export function Tree({ route, current }: { route: Route; current: string }) {
   const [open, setOpen] = useState(() => new Set(above(current)));
   const box = useRef<HTMLUListElement>(null);
-  const names = useNames(route.datacenter, open);
+  const folders = useFolders(route.datacenter, open);
+  const errors = new Map(folders.map(({ prefix, error }) => [prefix, error]));
   useEffect(() => {
     const missing = above(current).filter((prefix) => !open.has(prefix));
     if (missing.length) setOpen(new Set([...open, ...missing]));
   }, [current]);
-  const all = treeNodes(names, open);
+  const all = treeNodes(new Map(folders.map(({ prefix, names }) => [prefix, names])), open);
   const turn = (name: string, wants = !open.has(name)) => {
     const next = new Set([...open].filter((prefix) => wants || !prefix.startsWith(name)));
     if (wants) next.add(name);
@@ -79,6 +91,11 @@ export function Tree({ route, current }: { route: Route; current: string }) {
               <Icon sign={isFolder ? "folder" : "file"} />
               {name.slice(parent(name).length).replace(/\/$/, "") || "(no name)"}
             </Link>
+            {errors.get(name) !== undefined && (
+              <small class="wrong" title={messageOf(errors.get(name))}>
+                not loaded
+              </small>
+            )}
           </li>
         ))}
       </ul>

@@ -18,11 +18,16 @@ export class ApiError extends Error {
   constructor(
     readonly status: number,
     message: string,
-    /** Index of the response, if any, so that a blocking query can wait until a missing object exists. */
-    readonly index = 0,
-    readonly reason: string | null = null,
+    readonly headers = new Headers(),
   ) {
     super(message);
+  }
+  /** Index of the response, if any, so that a blocking query can wait until a missing object exists. */
+  get index(): number {
+    return indexOf(this.headers);
+  }
+  get reason(): string | null {
+    return this.headers.get("X-Concord-Error-Reason");
   }
   /** The token lacks permissions or is unknown. */
   get denied(): boolean {
@@ -42,6 +47,9 @@ export interface ApiResponse<T> {
   index: number;
   headers?: Headers;
 }
+
+/** Reports whether the servers have left out objects that the token cannot read. They do not tell a caller without a token. */
+export const isFiltered = ({ headers }: ApiResponse<unknown>): boolean => headers?.get("X-Consul-Results-Filtered-By-ACLs") === "true";
 
 export type Params = Record<string, string | number | boolean | undefined>;
 
@@ -110,7 +118,7 @@ async function send<T>(method: string, url: string, read: (response: Response) =
   if (!response.ok) {
     // A proxy in front of the agent reports its errors as a web page.
     const text = response.headers.get("Content-Type")?.includes("html") ? "" : readable(String(content).trim());
-    throw new ApiError(response.status, text || `The agent returned status ${response.status}.`, indexOf(response.headers), response.headers.get("X-Concord-Error-Reason"));
+    throw new ApiError(response.status, text || `The agent returned status ${response.status}.`, response.headers);
   }
   return [content as T, response.headers];
 }
@@ -157,9 +165,9 @@ export async function agentTime(): Promise<number> {
 }
 
 /** Sends a write with a JSON body. Returns the JSON response, or `null` if it is empty. */
-export async function write<T>(method: "PUT" | "POST" | "DELETE", path: string, params?: Params, body?: unknown): Promise<T> {
+export async function write<T>(method: "PUT" | "POST" | "DELETE", path: string, params?: Params, body?: unknown, secret?: string): Promise<T> {
   requireExact(body);
-  return (await json<T>(method, path, params, { body: body === undefined ? undefined : stringify(body), timeout: 2 * TIMEOUT })).data;
+  return (await json<T>(method, path, params, { body: body === undefined ? undefined : stringify(body), secret, timeout: 2 * TIMEOUT })).data;
 }
 
 /** Sends and receives binary data: values and snapshots. */

@@ -1,14 +1,16 @@
 // KV operations over the HTTP API. Every write checks the index, so that concurrent changes are not overwritten.
 
 import { changedMeanwhile, type Plan } from "./action";
-import { agentTime, ApiError, bytes, get, latest, type Params, write } from "./api";
+import { agentTime, ApiError, bytes, isFiltered, latest, type Params, write } from "./api";
 import { fromBase64 } from "./bytes";
 import { countMistake } from "./input";
 import { parseExact, requireExact } from "./json";
 import { request } from "./live";
 import type { KvEntry } from "./schema";
+import { isAnonymous } from "./settings";
 import { isTooLarge, transact } from "./txn";
 import type { Having } from "./types";
+import { quoted } from "./words";
 
 type Flags = number | bigint;
 
@@ -20,9 +22,18 @@ export type Entry = Having<Omit<KvEntry, "Flags">, "Key" | "LockIndex" | "Modify
 export function kvPath(key: string): string {
   const parts = key.split("/");
   if (parts.some((part) => part === "." || part === "..")) {
-    throw new ApiError(0, `Browsers cannot request “${key}”, because they resolve “.” and “..” in URLs. Use: consul kv get '${key}'`);
+    throw new ApiError(0, `Browsers cannot request “${key}”, because they resolve “.” and “..” in URLs. Use: consul kv get -- ${quoted(key)}`);
   }
   return `/v1/kv/${parts.map(encodeURIComponent).join("/")}`;
+}
+
+/** Like `kvPath`, but returns the error. */
+export function tryKvPath(key: string): { path?: string; error?: unknown } {
+  try {
+    return { path: kvPath(key) };
+  } catch (error) {
+    return { error };
+  }
 }
 
 export async function read(dc: string, key: string): Promise<Entry | undefined> {
@@ -32,13 +43,18 @@ export async function read(dc: string, key: string): Promise<Entry | undefined> 
 /** Returns the TTL with which a key that is written at `now`, in milliseconds since 1970, expires at a time. */
 export const ttlUntil = (expireTime: string, now: number) => `${Math.max(1, Math.floor((Date.parse(expireTime) - now) / 1000))}s`;
 
+/** Reports whether less than the shortest TTL is left at `now`, so that a written value would vanish at once. */
+export const hasExpired = (expireTime: string | undefined, now: number): boolean => Date.parse(expireTime ?? "") - now <= 1000;
+
 /**
- * Writes the key if its index is still `index` (0: if it does not exist). Returns whether it was written.
- * Without `expireTime`, the key becomes permanent.
+ * Writes the key if its index is still `index` (0: if it does not exist) and `expireTime` has not passed. Returns whether it was
+ * written. Without `expireTime`, the key becomes permanent.
  */
 export async function putIf(dc: string, key: string, value: Uint8Array, flags: Flags, index: number, expireTime?: string): Promise<boolean> {
   requireExact(flags);
-  const ttl = expireTime && ttlUntil(expireTime, await agentTime());
+  const now = expireTime ? await agentTime() : 0;
+  if (hasExpired(expireTime, now)) return false;
+  const ttl = expireTime && ttlUntil(expireTime, now);
   const answer = await bytes("PUT", kvPath(key), { dc, cas: index, flags: String(flags), ttl }, new Blob([value as Uint8Array<ArrayBuffer>]));
   return (await answer.text()).trim() === "true";
 }
@@ -70,13 +86,29 @@ export function planRelease(dc: string, seen: Entry): Plan {
 
 const KEYS_AT_ONCE = 500;
 
+export interface Scan<T> {
+  rows: T[];
+  /** ACLs hide keys, or may do so for a user without a token. */
+  isPartial: boolean;
+}
+
+/** Returns the sentence for a partial scan of a folder. */
+export const hiddenKeysIn = (folder: string): string => `${folder || "The store"} ${isAnonymous() ? "may have keys that need a token" : "has keys that your token cannot read"}.`;
+
+/** Reads the keys below a prefix in one request. */
+async function list(dc: string, prefix: string, params: Params, signal = new AbortController().signal): Promise<Scan<Entry>> {
+  const answer = await request<Entry[] | null>(kvPath(prefix), { ...params, dc, recurse: true }, signal);
+  return { rows: answer.data ?? [], isPartial: isFiltered(answer) || isAnonymous() };
+}
+
 /** Returns a part of each key below a prefix. The keys are read in pages to limit memory usage. */
-export async function scan<T>(dc: string, prefix: string, params: Params, part: (entry: Entry) => T, signal = new AbortController().signal): Promise<T[]> {
-  const found: T[] = [];
+export async function scan<T>(dc: string, prefix: string, params: Params, part: (entry: Entry) => T, signal?: AbortSignal): Promise<Scan<T>> {
+  const found: Scan<T> = { rows: [], isPartial: false };
   let after: string | undefined;
   for (;;) {
-    const rows: Entry[] = (await request<Entry[] | null>(kvPath(prefix), { ...params, dc, recurse: true, limit: KEYS_AT_ONCE, after }, signal)).data ?? [];
-    for (const row of rows) found.push(part(row));
+    const { rows, isPartial } = await list(dc, prefix, { ...params, limit: KEYS_AT_ONCE, after }, signal);
+    for (const row of rows) found.rows.push(part(row));
+    found.isPartial ||= isPartial;
     // A server without pagination returns all keys at once.
     if (rows.length !== KEYS_AT_ONCE) return found;
     after = rows.at(-1)?.Key;
@@ -84,8 +116,9 @@ export async function scan<T>(dc: string, prefix: string, params: Params, part: 
 }
 
 /** Returns the locked keys below a prefix, without their values. */
-export async function locked(dc: string, prefix: string, signal?: AbortSignal): Promise<Entry[]> {
-  return (await scan(dc, prefix, { locked: true }, ({ Value: _, ...entry }) => entry, signal)).filter((entry) => entry.Session);
+export async function locked(dc: string, prefix: string, signal?: AbortSignal): Promise<Scan<Entry>> {
+  const { rows, isPartial } = await scan(dc, prefix, { locked: true }, ({ Value: _, ...entry }) => entry, signal);
+  return { rows: rows.filter((entry) => entry.Session), isPartial };
 }
 
 /** A key in the format of `consul kv export`. */
@@ -96,15 +129,11 @@ export interface Exported {
   expire_time?: string | undefined;
 }
 
-export async function exportTree(dc: string, prefix: string): Promise<Exported[]> {
-  try {
-    const { data } = await get<Entry[]>(kvPath(prefix), { dc, recurse: true, times: true });
-    requireExact(data);
-    return data.map((entry) => ({ key: entry.Key, flags: entry.Flags, value: entry.Value ?? "", expire_time: entry.ExpireTime }));
-  } catch (error) {
-    if (error instanceof ApiError && error.missing) return [];
-    throw error;
-  }
+export async function exportTree(dc: string, prefix: string): Promise<Scan<Exported>> {
+  // A backup must not come from a server without a leader.
+  const { rows, isPartial } = await list(dc, prefix, { times: true, stale: false });
+  requireExact(rows);
+  return { rows: rows.map((entry) => ({ key: entry.Key, flags: entry.Flags, value: entry.Value ?? "", expire_time: entry.ExpireTime })), isPartial };
 }
 
 /** Parses a file from `consul kv export`. Throws an error that describes the problem. */
@@ -127,6 +156,6 @@ export function parseExport(text: string): Exported[] {
     }
     if (expire_time && Number.isNaN(Date.parse(expire_time))) throw new Error(`The expiration of ${key} is not a time.`);
     if (typeof flags === "string" || countMistake(String(flags ?? 0), FLAGS_MAX)) throw new Error(`The flags of ${key} are not a whole number from 0 to ${FLAGS_MAX}.`);
-    return { key, flags: flags ?? 0, value: value ?? "", expire_time };
+    return { key, flags: flags ?? 0, value: value ?? "", expire_time: expire_time || undefined };
   });
 }

@@ -1,7 +1,7 @@
 // Data that stays current through blocking queries or polling, with its state.
 
 import { useEffect, useState } from "preact/hooks";
-import { type ApiResponse, ApiError, get, type Params, hasReason, TIMEOUT } from "./api";
+import { type ApiResponse, ApiError, get, type Params, hasReason, isFiltered, TIMEOUT } from "./api";
 import { connection } from "./connection";
 import { Store, useStore } from "./store";
 import { tokenVersion } from "./token";
@@ -79,7 +79,7 @@ export async function request<T>(path: string, params: Params, signal: AbortSign
     if (isLeaderless && age > 0 && Date.now() - age < lastLeaderContact.value) lastLeaderContact.set(Date.now() - age);
     return answer;
   } catch (error) {
-    if (error instanceof ApiError && error.missing && error.index > 0) return { data: null as T, index: error.index };
+    if (error instanceof ApiError && error.missing && error.index > 0) return { data: null as T, index: error.index, headers: error.headers };
     // During a rolling upgrade, a follower can know a request that the leader does not.
     if (error instanceof ApiError && error.unsupported && canBeStale && !params["stale"]) return request(path, { ...params, stale: true }, signal, timeout);
     throw error;
@@ -121,7 +121,7 @@ export function follow<T>(path: string, params: Params, signal: AbortSignal, tel
     const blocks = answer.index > 0;
     const isChanged = answer.index !== index;
     // Permissions and gossip can change a result without a new index.
-    await tell({ data: answer.data, isPartial: answer.headers?.get("X-Consul-Results-Filtered-By-ACLs") === "true" });
+    await tell({ data: answer.data, isPartial: isFiltered(answer) });
     // If the index decreases, the state was replaced, so start again.
     index = answer.index < index ? 0 : answer.index;
     if (!blocks || waiting >= WAITING_MAX) await pause(every, signal);
@@ -143,9 +143,9 @@ export function useWatched<T>(subject: unknown, watch: ((tell: Tell<T>, signal: 
     const tell: Tell<T> = (outcome) => {
       if (stop.signal.aborted) return;
       const { error } = outcome;
-      const isForbidden = error instanceof ApiError && error.denied;
+      const isGone = error instanceof ApiError && (error.denied || error.missing);
       setLast((old) => {
-        if (error === undefined || isForbidden || old?.key !== key || old.live.data === undefined) return { key, epoch: link.epoch, readAt: Date.now(), live: outcome };
+        if (error === undefined || isGone || old?.key !== key || old.live.data === undefined) return { key, epoch: link.epoch, readAt: Date.now(), live: outcome };
         return { ...old, live: { ...old.live, error, outdatedSince: old.readAt } };
       });
     };

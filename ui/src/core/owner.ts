@@ -5,6 +5,7 @@ import { ApiError, get, latest, segment, write } from "./api";
 import { settings } from "./settings";
 import { transact } from "./txn";
 import type { Check, NodeRow, NodeService } from "./types";
+import { quoted } from "./words";
 
 /** A node, or an instance on it, with the checks of both. */
 export interface Subject {
@@ -19,7 +20,6 @@ type Owner = "this agent" | "another agent" | "shared" | "catalog";
 const maintenanceId = ({ Service }: Subject): string => (Service ? `_service_maintenance:${Service.ID}` : "_node_maintenance");
 const nameOf = ({ Node, Service }: Subject): string => (Service ? `${Service.ID} on ${Node.Node}` : Node.Node);
 const gossipCheck = ({ Checks }: Subject): Check | undefined => Checks.find((check) => check.CheckID === "serfHealth");
-const quoted = (word: string): string => (/^[\w.:@/-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
 
 export const maintenanceOf = (subject: Subject): Check | undefined => subject.Checks.find((check) => check.CheckID === maintenanceId(subject));
 

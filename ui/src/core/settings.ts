@@ -1,5 +1,7 @@
 // Settings that the agent embeds in the page. They contain no secrets.
 
+import { token } from "./token";
+
 export interface Settings {
   /** Base path of the UI, with a slash at both ends. */
   base: string;
@@ -38,3 +40,6 @@ export function dashboardOf(service: string, datacenter: string): string | undef
     .replaceAll("{{Datacenter}}", encodeURIComponent(datacenter));
   return /^https?:\/\//i.test(address) ? address : undefined;
 }
+
+/** Reports whether ACLs are enabled and the user has entered no token. */
+export const isAnonymous = (): boolean => settings.acls && token() === "";

@@ -3,8 +3,9 @@
 import { useEffect, useState } from "preact/hooks";
 import { useHistory } from "../core/history";
 import { go, link, Link, type Route } from "../core/router";
+import { isAnonymous } from "../core/settings";
 import { AwaitHistory, ChangeList } from "../components/changes";
-import { Absent, Card, Checkbox, isAnonymous, Page, Search, Select } from "../components/common";
+import { Absent, Card, Checkbox, Page, Search, Select } from "../components/common";
 
 const PAGE_SIZE = 50;
 /** Milliseconds without typing after which a search starts. */

@@ -15,8 +15,9 @@ import { ObjectChanges } from "../components/changes";
 import { Editor } from "../components/code";
 import { Row } from "../components/list";
 import { notify } from "../components/notifications";
+import { AwaitForm } from "../components/form";
 import { ConfirmButton } from "../components/action";
-import { ActionButton, Await, Empty, Field, Page, Select } from "../components/common";
+import { ActionButton, Empty, Field, Page, Select } from "../components/common";
 import { ChangedMeanwhile, Conflict } from "../components/conflict";
 
 type ConfigEntry = Having<Pick<Entry, "Name" | "CreateIndex" | "ModifyIndex">, "Name"> & { Kind: string };
@@ -111,9 +112,9 @@ export function EntryPage({ route, kind, name }: { route: Route; kind: string; n
   );
   return (
     <Page title={name ?? `New ${kind}`} crumbs={[["Config entries", link(route.datacenter, ["config"], { kind })]]} about={KINDS[kind]?.[0]}>
-      <Await live={name === undefined ? { data: start } : live} gone={gone}>
+      <AwaitForm live={name === undefined ? { data: start } : live} gone={gone}>
         {(found) => <Form key={name} route={route} found={found} isNew={name === undefined} />}
-      </Await>
+      </AwaitForm>
       {name !== undefined && <ObjectChanges dc={route.datacenter} kind="config" name={`${kind}/${name}`} />}
     </Page>
   );

@@ -12,7 +12,7 @@ import { Maintenance } from "../components/maintenance";
 import { Sources, sourcesOf } from "../components/source";
 import { Health, overrides, worst } from "../components/status";
 import { Tabs } from "../components/tabs";
-import { Absent, Await, Card, Facts, Meta, Page, Tags } from "../components/common";
+import { Absent, Await, Card, Facts, Meta, Page, Tags, Unknown } from "../components/common";
 import { type Instance, reach } from "./instances";
 import { sidecarsOf, useSidecars } from "./sidecars";
 import { InstanceTimeline } from "./timeline";
@@ -29,8 +29,8 @@ export function InstancePage({ route, name, node, id }: Props) {
   const all = useLive<Instance[]>(`/v1/health/service/${segment(name)}`, { dc });
   const live = mapped(all, (instances) => instances.find((i) => i.Node.Node === node && i.Service.ID === id) ?? null);
   const here = live.data;
-  const proxies = useSidecars(dc, name).data ?? [];
-  const sidecars = here ? sidecarsOf(here, proxies) : [];
+  const proxies = useSidecars(dc, name);
+  const sidecars = here ? sidecarsOf(here, proxies.data ?? []) : [];
   const health = onlyCurrent(useLive<ServiceHealth[]>("/v1/internal/ui/service-health", { dc, name })).data;
   const override = overrides(health ?? [])(node, id);
   const timeline = (parts: Instance[]) => <InstanceTimeline dc={dc} name={name} node={node} id={id} parts={parts} />;
@@ -59,6 +59,7 @@ export function InstancePage({ route, name, node, id }: Props) {
         )
       }
     >
+      {here && <Unknown subject="Sidecars" live={proxies} permission="service:read" />}
       <Await live={live} gone={<Absent subject="this instance">This instance is no longer registered, or your token cannot read it.</Absent>}>
         {(instance) => (
           <Tabs

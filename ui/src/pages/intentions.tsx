@@ -1,20 +1,22 @@
 // Intentions between services.
 
 import { useState } from "preact/hooks";
-import { segment } from "../core/api";
+import { ApiError, segment } from "../core/api";
 import { identity, readSource, replaceSource, sourceOf } from "../core/intentions";
 import { mapped, onlyCurrent, useLive } from "../core/live";
 import { go, link, Link, type Route } from "../core/router";
 import type { AccessVerdict } from "../core/schema";
 import type { Intention } from "../core/types";
+import { plural } from "../core/words";
 import { Browse, compare } from "../components/browse";
 import { ObjectChanges } from "../components/changes";
 import { Row } from "../components/list";
 import { useDraft } from "../components/draft";
 import { ActionChip, actionOf, intentionLink, intentionTitle, Verdict } from "../components/intention";
+import { AwaitForm, useWhileEdited } from "../components/form";
 import { ConfirmButton } from "../components/action";
 import { Tabs } from "../components/tabs";
-import { ActionButton, Await, Page, plural, Select, TextField } from "../components/common";
+import { ActionButton, Await, Page, Select, TextField } from "../components/common";
 import { ACTIONS, HttpRules, NEW_RULE, requireComplete } from "./http-rules";
 import { Proxies } from "./proxies";
 
@@ -103,7 +105,8 @@ function Check({ route }: { route: Route }) {
 
 /** Shows the intention with a UUID. Only intentions from `POST /v1/connect/intentions` have one. */
 export function IntentionById({ route, id }: { route: Route; id: string }) {
-  const live = useLive<Intention>(`/v1/connect/intentions/${segment(id)}`, { dc: route.datacenter });
+  const read = useLive<Intention>(`/v1/connect/intentions/${segment(id)}`, { dc: route.datacenter });
+  const live = useWhileEdited<Intention>(read.error instanceof ApiError && read.error.missing ? { data: null } : read);
   return <Await live={live}>{(found) => <IntentionPage route={route} source={found.SourceName} destination={found.DestinationName} />}</Await>;
 }
 
@@ -120,7 +123,7 @@ export function IntentionPage({ route, source, destination }: { route: Route; so
       badges={known && <ActionChip intention={known} />}
       crumbs={[["Intentions", link(route.datacenter, ["intentions"])]]}
     >
-      <Await live={isNew ? { data: empty } : live}>{(found) => <Form route={route} found={found} isNew={isNew} />}</Await>
+      <AwaitForm live={isNew ? { data: empty } : live}>{(found) => <Form route={route} found={found} isNew={isNew} />}</AwaitForm>
       {!isNew && <ObjectChanges dc={route.datacenter} kind="config" name={`service-intentions/${destination}`} title={`Changes of the intentions to ${destination}`} />}
     </Page>
   );

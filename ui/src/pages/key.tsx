@@ -2,11 +2,11 @@
 
 import { useMemo, useState } from "preact/hooks";
 import { changedMeanwhile } from "../core/action";
-import { ApiError } from "../core/api";
+import { agentNow, ApiError } from "../core/api";
 import { asHex, asText, download, fromBase64, fromText, size, toBase64 } from "../core/bytes";
 import { guess, LARGEST, type Language } from "../core/highlight";
 import { countMistake } from "../core/input";
-import { type Entry, FLAGS_MAX, kvPath, planRelease, putIf, read, removeIf } from "../core/kv";
+import { type Entry, FLAGS_MAX, hasExpired, planRelease, putIf, read, removeIf, tryKvPath } from "../core/kv";
 import { useLive } from "../core/live";
 import { go, link, Link, type Route } from "../core/router";
 import { when } from "../core/time";
@@ -31,18 +31,10 @@ function parentOf(name: string): string {
   return name.slice(0, name.lastIndexOf("/") + 1);
 }
 
-function pathOf(name: string): { path?: string; error?: unknown } {
-  try {
-    return { path: kvPath(name) };
-  } catch (error) {
-    return { error };
-  }
-}
-
 export function KeyPage({ route, name }: { route: Route; name: string }) {
   const dc = route.datacenter;
   const [edits, setEdits] = useState<Entry | undefined>();
-  const { path, error } = pathOf(name);
+  const { path, error } = tryKvPath(name);
   const live = useLive<Entry[]>(path, { dc, times: true });
   const entry = live.data?.[0];
   const stopEditing = () => {
@@ -54,7 +46,7 @@ export function KeyPage({ route, name }: { route: Route; name: string }) {
     if (!(await removeIf(dc, name, entry.ModifyIndex))) throw changedMeanwhile("The key");
     go(link(dc, ["kv"], { prefix: parentOf(name) }));
     const back = async () => {
-      if (!(await putIf(dc, name, fromBase64(entry.Value), entry.Flags, 0, entry.ExpireTime))) throw new ApiError(409, `The key ${name} was created again in the meantime and was not changed.`);
+      if (!(await putIf(dc, name, fromBase64(entry.Value), entry.Flags, 0, entry.ExpireTime))) throw new ApiError(409, `The key ${name} has expired or was created again in the meantime. Nothing was written.`);
     };
     notifyWithUndo(`${name} was deleted.`, back, `${name} was restored.`);
   };
@@ -166,7 +158,7 @@ function versionOf(entry: Entry): string {
 function Edit({ route, entry, now, onDone }: { route: Route; entry: Entry; now: Entry | undefined; onDone: () => void }) {
   const dc = route.datacenter;
   const before = useMemo(() => textOf(entry) ?? "", [entry]);
-  // `base` is the version that a write replaces. Its index is 0 if the key must not exist.
+  // `base` is the version that a write replaces. Its index is 0 if the key must not exist, and its expiration time is empty if that has passed.
   const [{ base, text, flags }, update] = useUnsaved("key", { base: entry, text: before, flags: String(entry.Flags) }, (state) => state.base !== entry || state.text !== before || state.flags !== String(entry.Flags));
   const [theirs, setTheirs] = useState<Entry | null | undefined>();
   const mine = (): Entry => ({ ...base, Value: toBase64(fromText(text)), Flags: BigInt(flags) });
@@ -186,7 +178,7 @@ function Edit({ route, entry, now, onDone }: { route: Route; entry: Entry; now: 
   };
   const settle = (choice: "mine" | "theirs") => {
     setTheirs(undefined);
-    if (!theirs) return update({ base: { ...base, ModifyIndex: 0 } });
+    if (!theirs) return update({ base: { ...base, ModifyIndex: 0, ...(hasExpired(base.ExpireTime, agentNow()) && { ExpireTime: "" }) } });
     // Only what the user has edited replaces the other version.
     const merged = { base: theirs, flags: choice === "mine" && flags !== String(base.Flags) ? flags : String(theirs.Flags) };
     const value = choice === "mine" && text !== textOf(base) ? text : textOf(theirs);
@@ -201,6 +193,8 @@ function Edit({ route, entry, now, onDone }: { route: Route; entry: Entry; now: 
       {(now?.ModifyIndex ?? 0) !== base.ModifyIndex && <ChangedMeanwhile noun="key" />}
       <Field label="Value">{(id) => <Editor id={id} value={text} language={language} onInput={(next) => update({ text: next })} rows={16} />}</Field>
       <TextField label="Flags" hint="An application-defined number." value={flags} mistake={countMistake(flags, FLAGS_MAX)} onInput={(next) => update({ flags: next.trim() })} />
+      {base.ExpireTime && <p class="dim">The key expires {when(base.ExpireTime)}. Saving keeps that time.</p>}
+      {base.ExpireTime === "" && <p class="wrong">The key has expired. Saving creates it again, without an expiration time.</p>}
       <div class="actions">
         <ActionButton validates kind="primary" run={save}>
           Save

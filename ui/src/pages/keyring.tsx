@@ -4,6 +4,7 @@ import { useState } from "preact/hooks";
 import { hasReason, write } from "../core/api";
 import { toBase64 } from "../core/bytes";
 import { mapped, useLive } from "../core/live";
+import { useSecret } from "../core/token";
 import { Browse, compare } from "../components/browse";
 import { Row } from "../components/list";
 import { ConfirmButton } from "../components/action";
@@ -94,7 +95,7 @@ export function Keyring() {
 }
 
 function NewKey({ install }: { install: (key: string) => Promise<void> }) {
-  const [key, setKey] = useState("");
+  const [key, setKey] = useSecret();
   return (
     <Card title="Rotate the key">
       <p class="dim">Install a new key, use it once all agents have it, and then remove the old one. Store the new key for agents that you add later.</p>

@@ -5,10 +5,11 @@ import { followedBy, pendingAction } from "../core/action";
 import { messageOf } from "../core/api";
 import { download } from "../core/bytes";
 import { stringify } from "../core/json";
-import { exportTree, kvPath, parseExport } from "../core/kv";
+import { exportTree, hiddenKeysIn, parseExport, tryKvPath } from "../core/kv";
 import { planFolderDeletion, planImport } from "../core/kv-bulk";
 import { useLive } from "../core/live";
 import { go, link, Link, remember, type Route } from "../core/router";
+import { plural } from "../core/words";
 import { Browse, compare } from "../components/browse";
 import { Icon } from "../components/icons";
 import { Row } from "../components/list";
@@ -45,14 +46,6 @@ export function way(route: Route, name: string): [string, string][] {
   return name === "" ? [] : [["Keys", link(route.datacenter, ["kv"])], ...folders];
 }
 
-function pathOf(prefix: string): { path?: string; error?: unknown } {
-  try {
-    return { path: kvPath(prefix) };
-  } catch (error) {
-    return { error };
-  }
-}
-
 /** Maximum number of keys that a search covers, so that the page remains fast. */
 const SEARCHED_MAX = 50_000;
 
@@ -63,7 +56,7 @@ function Folder({ route, prefix }: { route: Route; prefix: string }) {
     setDeep(!deep);
     remember({ deep: deep ? "" : "1" });
   };
-  const { path, error } = pathOf(prefix);
+  const { path, error } = tryKvPath(prefix);
   const live = useLive<string[]>(path, deep ? { dc, keys: true, limit: SEARCHED_MAX } : { dc, keys: true, separator: "/" });
   const names = live.data === undefined ? live : { ...live, data: (live.data ?? []).filter((name) => name !== prefix) };
   const isCut = deep && (live.data?.length ?? 0) >= SEARCHED_MAX;
@@ -118,8 +111,11 @@ function Folder({ route, prefix }: { route: Route; prefix: string }) {
 function FolderActions({ route, prefix }: { route: Route; prefix: string }) {
   const dc = route.datacenter;
   const exportAll = async () => {
-    const text = stringify(await exportTree(dc, prefix), 2);
-    download(`${prefix.replaceAll("/", "-") || "keys"}.json`, new Blob([text], { type: "application/json" }));
+    const { rows, isPartial } = await exportTree(dc, prefix);
+    const run = async () => download(`${prefix.replaceAll("/", "-") || "keys"}.json`, new Blob([stringify(rows, 2)], { type: "application/json" }));
+    if (!isPartial) return run();
+    const question = `${hiddenKeysIn(prefix)} The export has only the ${plural(rows.length, "key")} that you can read, so do not rely on it as a backup.`;
+    pendingAction.set({ verb: "Export anyway", plan: { question, run } });
   };
   const deletion = async () => followedBy(await planFolderDeletion(dc, prefix), () => go(link(dc, ["kv"])));
   return (

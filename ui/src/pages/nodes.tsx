@@ -6,10 +6,11 @@ import { mapped, useLive } from "../core/live";
 import { link, type Route } from "../core/router";
 import { useStore } from "../core/store";
 import type { NodeHealth } from "../core/types";
+import { plural } from "../core/words";
 import { Browse, compare } from "../components/browse";
 import { Row } from "../components/list";
 import { Chip, HEALTH_CHOICES, Health, RANK } from "../components/status";
-import { Page, plural } from "../components/common";
+import { Page } from "../components/common";
 
 export interface NodeCoordinate {
   Node: string;

@@ -2,30 +2,42 @@
 
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
-import { changedMeanwhile } from "../core/action";
+import { changedMeanwhile, pendingAction } from "../core/action";
 import { latest, segment, write } from "../core/api";
 import { go, link } from "../core/router";
 import type { PeeringDocument } from "../core/schema";
-import { useStore } from "../core/store";
-import { tokenVersion } from "../core/token";
+import { useSecret } from "../core/token";
+import { plural } from "../core/words";
 import { ConfirmButton } from "../components/action";
 import { Code } from "../components/code";
-import { ActionButton, plural, TextField } from "../components/common";
+import { ActionButton, TextField } from "../components/common";
 import { Dialog } from "../components/dialog";
 
 const NAME_HINT = "Name of the other cluster in this one: lowercase letters, digits and hyphens.";
 
 const pathOf = (name: string): string => `/v1/peering/${segment(name)}`;
 
+/** A peering that was created again, or established with another cluster, has other IDs. */
+const isSame = (now: PeeringDocument | null, seen: PeeringDocument): boolean => now?.ID === seen.ID && now?.PeerID === seen.PeerID;
+
 interface FormProps {
   dc: string;
   onClose: () => void;
 }
 
-/** Throws if a working peering has this name. The API would replace its secret or its addresses without a question. */
-async function requireInactive(dc: string, name: string): Promise<void> {
-  const peering = await latest<PeeringDocument>(pathOf(name), dc);
-  if (peering?.State === "ACTIVE") throw new Error(`Name of the peer: ${name} is an active peering. Choose another name, or delete it first.`);
+/** Runs `send` if the name is free. The API replaces the secret and the addresses of a peering with this name, so that needs a confirmation. */
+async function sendOrAsk(dc: string, name: string, send: () => Promise<void>): Promise<void> {
+  const read = () => latest<PeeringDocument>(pathOf(name), dc);
+  const seen = await read();
+  if (!seen) return send();
+  if (seen.State === "ACTIVE") throw new Error(`Name of the peer: ${name} is an active peering. Choose another name, or delete it first.`);
+  const run = async () => {
+    const now = await read();
+    if (!isSame(now, seen) || now?.State === "ACTIVE") throw changedMeanwhile(`The peering ${name}`);
+    await send();
+  };
+  const question = `The peering ${name} already exists, and is ${seen.State?.toLowerCase()}. This replaces its secret, so an earlier peering token stops working. The cluster of the new token gets the services that are exported to ${name}.`;
+  pendingAction.set({ verb: "Replace", plan: { question, run } });
 }
 
 export function AddPeering({ dc }: { dc: string }): JSX.Element {
@@ -48,16 +60,12 @@ export function AddPeering({ dc }: { dc: string }): JSX.Element {
 function Create({ dc, onClose }: FormProps): JSX.Element {
   const [name, setName] = useState("");
   const [addresses, setAddresses] = useState("");
-  const [created, setCreated] = useState<{ secret: string; version: number }>();
-  const version = useStore(tokenVersion);
+  const [secret, setSecret] = useSecret();
   const generate = async () => {
-    await requireInactive(dc, name.trim());
     const body = { PeerName: name.trim(), ServerExternalAddresses: addresses.split(/[\s,]+/).filter(Boolean) };
     const { PeeringToken } = await write<{ PeeringToken: string }>("POST", "/v1/peering/token", {}, body);
-    setCreated({ secret: PeeringToken, version });
+    setSecret(PeeringToken);
   };
-  // The peering token is a secret, so it disappears with a sign-out.
-  const secret = created?.version === version && created.secret;
   return (
     <Dialog title="Create a peering" onClose={onClose}>
       <form onSubmit={(event) => event.preventDefault()}>
@@ -79,7 +87,7 @@ function Create({ dc, onClose }: FormProps): JSX.Element {
             Close
           </button>
           {!secret && (
-            <ActionButton kind="primary" submits disabled={name.trim() === ""} run={generate}>
+            <ActionButton kind="primary" submits disabled={name.trim() === ""} run={() => sendOrAsk(dc, name.trim(), generate)}>
               Generate token
             </ActionButton>
           )}
@@ -91,9 +99,8 @@ function Create({ dc, onClose }: FormProps): JSX.Element {
 
 function Establish({ dc, onClose }: FormProps): JSX.Element {
   const [name, setName] = useState("");
-  const [secret, setSecret] = useState("");
+  const [secret, setSecret] = useSecret();
   const establish = async () => {
-    await requireInactive(dc, name.trim());
     await write("POST", "/v1/peering/establish", {}, { PeerName: name.trim(), PeeringToken: secret.replace(/\s/g, "") });
     go(link(dc, ["peers", name.trim()]));
   };
@@ -106,7 +113,7 @@ function Establish({ dc, onClose }: FormProps): JSX.Element {
           <button type="button" onClick={onClose}>
             Cancel
           </button>
-          <ActionButton kind="primary" submits disabled={name.trim() === "" || secret.trim() === ""} run={establish}>
+          <ActionButton kind="primary" submits disabled={name.trim() === "" || secret.trim() === ""} run={() => sendOrAsk(dc, name.trim(), establish)}>
             Establish
           </ActionButton>
         </div>
@@ -118,9 +125,8 @@ function Establish({ dc, onClose }: FormProps): JSX.Element {
 export function DeletePeering({ dc, name, peering }: { dc: string; name: string; peering: PeeringDocument }): JSX.Element {
   const { ImportedServices = [], ExportedServices = [] } = peering.StreamStatus ?? {};
   const run = async () => {
-    // The API takes no condition. A peering that was created again, or established with another cluster, has other IDs.
-    const now = await latest<PeeringDocument>(pathOf(name), dc);
-    if (now?.ID !== peering.ID || now?.PeerID !== peering.PeerID) throw changedMeanwhile(`The peering ${name}`);
+    // The API takes no condition.
+    if (!isSame(await latest<PeeringDocument>(pathOf(name), dc), peering)) throw changedMeanwhile(`The peering ${name}`);
     await write("DELETE", pathOf(name));
     go(link(dc, ["peers"]));
   };

@@ -45,6 +45,8 @@ export function Pick({ label, live, chosen, onChange }: PickProps) {
 interface Notation<T> {
   format: (item: T) => string;
   parse: (word: string) => T;
+  /** Returns the valid form if the word does not have it. */
+  expected: (word: string) => string | undefined;
 }
 
 interface WordsProps<T> extends Notation<T> {
@@ -55,7 +57,7 @@ interface WordsProps<T> extends Notation<T> {
 }
 
 /** An input for a list, with one word for each item. An item whose word is unchanged keeps all its fields. */
-export function WordsField<T>({ label, hint, items = [], format, parse, onChange }: WordsProps<T>) {
+export function WordsField<T>({ label, hint, items = [], format, parse, expected, onChange }: WordsProps<T>) {
   const [typed, setTyped] = useState<{ text: string; items: T[] }>();
   const input = (text: string) => {
     const next = wordsOf(text).map((word) => items.find((item) => format(item) === word) ?? parse(word));
@@ -63,7 +65,9 @@ export function WordsField<T>({ label, hint, items = [], format, parse, onChange
     onChange(next);
   };
   const text = typed?.items === items ? typed.text : items.map(format).join(" ");
-  return <TextField label={label} hint={hint} value={text} mistake={wordsMistake(text)} onInput={input} />;
+  const wrong = wordsOf(text).find(expected);
+  const mistake = wordsMistake(text) ?? (wrong && `Write “${wrong}” as ${expected(wrong)}.`);
+  return <TextField label={label} hint={hint} value={text} mistake={mistake} onInput={input} />;
 }
 
 const joined = (...parts: (string | undefined)[]) => parts.join(":").replace(/:+$/, "");
@@ -75,6 +79,7 @@ const SERVICE: Notation<ServiceIdentity> = {
     const [ServiceName = "", ...rest] = word.split(":");
     return { ServiceName, Datacenters: datacenters(rest) };
   },
+  expected: (word) => (/^[^:]+(:[^:]*)?$/.test(word) ? undefined : "service:dc1,dc2, with commas between the datacenters"),
 };
 
 /** Responses spell the variable in lowercase, as in Consul. */
@@ -89,6 +94,10 @@ const TEMPLATE: Notation<TemplatedPolicy> = {
     const [TemplateName = "", ...rest] = word.split(":");
     const Name = NAMELESS.includes(TemplateName) ? "" : rest.shift();
     return { TemplateName, TemplateVariables: Name ? { Name } : null, Datacenters: datacenters(rest.filter(Boolean)) };
+  },
+  expected(word) {
+    if (NAMELESS.includes(word.split(":")[0] ?? "")) return /^[^:]+(::?[^:]*)?$/.test(word) ? undefined : "template:dc1,dc2";
+    return /^[^:]+(:[^:,]*(:[^:]*)?)?$/.test(word) ? undefined : "template:name:dc1,dc2, with one name";
   },
 };
 
@@ -117,6 +126,7 @@ export function Identities({ dc, value, set }: { dc: string; value: Grants; set:
         onChange={(NodeIdentities) => set({ NodeIdentities })}
         format={formatNode}
         parse={parseNode}
+        expected={(word) => (/^[^:]+(:[^:,]*)?$/.test(word) ? undefined : "node:datacenter, once for each datacenter")}
       />
       <WordsField
         label="Templated policies"

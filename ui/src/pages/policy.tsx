@@ -7,8 +7,9 @@ import type { Policy } from "../core/types";
 import { Editor } from "../components/code";
 import { ObjectChanges } from "../components/changes";
 import { useDraft } from "../components/draft";
+import { AwaitForm } from "../components/form";
 import { ConfirmButton } from "../components/action";
-import { ActionButton, Await, Field, Page, TextField } from "../components/common";
+import { ActionButton, Field, Page, TextField } from "../components/common";
 import { WordsField } from "./permissions";
 
 const EMPTY: Policy = { ID: "", Name: "", Description: "", Rules: "" };
@@ -20,7 +21,7 @@ export function PolicyPage({ route, id }: { route: Route; id: string }) {
   const live = useAclObject(read, route.datacenter);
   return (
     <Page title={isNew ? "New policy" : live.data?.Name || "Policy"} crumbs={[["Policies", link(route.datacenter, ["acls", "policies"])]]}>
-      <Await live={isNew ? { data: EMPTY } : live}>{(found) => <Form key={found.ID} route={route} found={found} />}</Await>
+      <AwaitForm live={isNew ? { data: EMPTY } : live}>{(found) => <Form key={found.ID} route={route} found={found} />}</AwaitForm>
       {live.data && <ObjectChanges dc={route.datacenter} kind="policy" name={live.data.Name} />}
     </Page>
   );
@@ -48,6 +49,7 @@ function Form({ route, found }: { route: Route; found: Policy }) {
         onChange={(Datacenters) => set({ Datacenters })}
         format={String}
         parse={String}
+        expected={(word) => (word.includes(":") ? "names with spaces between them" : undefined)}
       />
       <div class="actions">
         <ActionButton validates kind="primary" run={save}>

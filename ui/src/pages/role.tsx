@@ -6,8 +6,9 @@ import { go, link, type Route } from "../core/router";
 import type { Policy, Role } from "../core/types";
 import { ObjectChanges } from "../components/changes";
 import { useDraft } from "../components/draft";
+import { AwaitForm } from "../components/form";
 import { ConfirmButton } from "../components/action";
-import { ActionButton, Await, Page, TextField } from "../components/common";
+import { ActionButton, Page, TextField } from "../components/common";
 import { Identities, Pick } from "./permissions";
 
 const EMPTY: Role = { ID: "", Name: "", Description: "" };
@@ -18,7 +19,7 @@ export function RolePage({ route, id }: { route: Route; id: string }) {
   const live = useAclObject(read, route.datacenter);
   return (
     <Page title={isNew ? "New role" : live.data?.Name || "Role"} crumbs={[["Roles", link(route.datacenter, ["acls", "roles"])]]}>
-      <Await live={isNew ? { data: EMPTY } : live}>{(found) => <Form key={found.ID} route={route} found={found} />}</Await>
+      <AwaitForm live={isNew ? { data: EMPTY } : live}>{(found) => <Form key={found.ID} route={route} found={found} />}</AwaitForm>
       {live.data && <ObjectChanges dc={route.datacenter} kind="role" name={live.data.Name} />}
     </Page>
   );

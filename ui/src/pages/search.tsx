@@ -6,7 +6,7 @@ import { onlyCurrent, request, usePolled } from "../core/live";
 import { go, link } from "../core/router";
 import type { SearchMatch, SearchMatches, SearchResult } from "../core/schema";
 import { pause } from "../core/wait";
-import { isAnonymous } from "../components/common";
+import { isAnonymous } from "../core/settings";
 import { Icon, type Sign } from "../components/icons";
 import { Health } from "../components/status";
 import { serviceLink } from "./instances";
@@ -20,7 +20,8 @@ interface Option {
   note: string;
   /** Missing for a note that leads nowhere. */
   href: string | undefined;
-  match?: SearchMatch;
+  /** Missing for an instance, whose checks do not show that it is outdated or that its sidecar fails. */
+  health?: SearchMatch["Health"] | undefined;
 }
 
 function optionsOf(dc: string, q: string, found: SearchResult): Option[] {
@@ -28,7 +29,7 @@ function optionsOf(dc: string, q: string, found: SearchResult): Option[] {
     [Peer ? `${noun} of peer ${Peer}` : Service ? `${noun} of ${Service} on ${Node}` : noun, Matched].filter(Boolean).join(" · ");
   // Servers of an older version find no instances.
   const group = (noun: string, sign: Sign, { Best, Total }: SearchMatches = { Best: [], Total: 0 }, hrefOf: (match: SearchMatch) => string, all?: string): Option[] => [
-    ...Best.map((match) => ({ sign, title: match.Name, note: noteOf(noun, match), href: hrefOf(match), match })),
+    ...Best.map((match) => ({ sign, title: match.Name, note: noteOf(noun, match), href: hrefOf(match), health: match.Service ? undefined : match.Health })),
     ...(Total > Best.length ? [{ sign: "search" as const, title: all ? `Show all ${Total} ${noun}s` : `${Total} ${noun}s match`, note: all ? "" : "add a service or a node", href: all }] : []),
   ];
   const keyLink = ({ Name }: SearchMatch) => link(dc, ["kv"], Name.endsWith("/") ? { prefix: Name } : { key: Name });
@@ -112,7 +113,7 @@ export function GlobalSearch({ dc, onOpen }: { dc: string; onOpen: () => void })
             <li key={option.href ?? ""} id={`found-${at}`} role="option" aria-selected={at === selected} onClick={() => open(option)}>
               <Icon sign={option.sign} />
               <span>{option.title}</span> <span class="detail grow">{option.note}</span>
-              {option.match && !["none", "unknown"].includes(option.match.Health) && <Health status={option.match.Health} />}
+              {option.health && !["none", "unknown"].includes(option.health) && <Health status={option.health} />}
             </li>
           ))}
         </ul>

@@ -9,11 +9,12 @@ import type { AgentMember, AutopilotState, RaftConfiguration, RaftServer, Server
 import { settings } from "../core/settings";
 import { useStore } from "../core/store";
 import { when } from "../core/time";
+import { plural } from "../core/words";
 import { Browse, compare } from "../components/browse";
 import { Row } from "../components/list";
 import { ConfirmButton } from "../components/action";
 import { Health } from "../components/status";
-import { Card, Facts, plural } from "../components/common";
+import { Card, Facts } from "../components/common";
 import { AutopilotSettings } from "./autopilot";
 
 type Server = Required<ServerState>;

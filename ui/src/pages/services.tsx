@@ -3,11 +3,12 @@
 import { useLive } from "../core/live";
 import type { Route } from "../core/router";
 import type { ServiceHealth } from "../core/schema";
+import { plural } from "../core/words";
 import { Browse, compare } from "../components/browse";
 import { Row } from "../components/list";
 import { sourceFilters, Sources } from "../components/source";
 import { Chip, describe, HEALTH_CHOICES, Health, RANK } from "../components/status";
-import { type Choice, Page, plural, Tags } from "../components/common";
+import { type Choice, Page, Tags } from "../components/common";
 import { serviceLink } from "./instances";
 
 const byName = (a: ServiceHealth, b: ServiceHealth) => compare(a.Name, b.Name) || compare(a.Peer ?? "", b.Peer ?? "");

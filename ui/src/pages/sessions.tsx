@@ -3,17 +3,16 @@
 import { useState } from "preact/hooks";
 import { changedMeanwhile, followedBy, type Plan } from "../core/action";
 import { ApiError, segment, write } from "../core/api";
-import { locked, planRelease } from "../core/kv";
-import { keyCount } from "../core/kv-bulk";
-import { useLive, usePolled } from "../core/live";
+import { type Entry, locked, planRelease, type Scan } from "../core/kv";
+import { mapped, useLive, usePolled } from "../core/live";
 import { link, Link, type Route } from "../core/router";
 import type { Session as StoredSession } from "../core/schema";
-import { settings } from "../core/settings";
+import { plural } from "../core/words";
 import { Browse, compare } from "../components/browse";
 import { Row } from "../components/list";
 import { ConfirmButton } from "../components/action";
 import { Tabs } from "../components/tabs";
-import { Empty, Page, plural, TextField } from "../components/common";
+import { Empty, Page, TextField } from "../components/common";
 
 export type Session = Required<StoredSession>;
 
@@ -32,17 +31,19 @@ export function Sessions({ route }: { route: Route }) {
 }
 
 async function planInvalidation(dc: string, { ID, Name, Behavior }: Session): Promise<Plan> {
-  const held = async () => (await locked(dc, "")).filter((entry) => entry.Session === ID).map((entry) => entry.Key);
   // A token can end a session without the permission to list keys.
-  const readable = (): Promise<string[]> => held().catch((error: unknown) => (error instanceof ApiError && error.denied ? [] : Promise.reject(error)));
-  const names = await readable();
+  const readable = () => locked(dc, "").catch((error: unknown) => (error instanceof ApiError && error.denied ? undefined : Promise.reject(error)));
+  const held = (found: Scan<Entry> | undefined) => found?.rows.filter((entry) => entry.Session === ID).map((entry) => entry.Key) ?? [];
+  const seen = await readable();
+  const names = held(seen);
   const effect = Behavior === "delete" ? "deletes the keys that it has locked, with their values" : "releases its locks";
   const run = async () => {
     // The API takes no condition.
-    if ((await readable()).some((key) => !names.includes(key))) throw changedMeanwhile("The set of keys that the session has locked");
+    if (held(await readable()).some((key) => !names.includes(key))) throw changedMeanwhile("The set of keys that the session has locked");
     await write("PUT", `/v1/session/destroy/${segment(ID)}`, { dc });
   };
-  const question = `This ends the session ${Name || ID} and ${effect}: ${keyCount(names.length)}${settings.acls ? " that your token can read" : ""}. The holder is not notified.`;
+  const count = seen ? `${plural(names.length, "key")}${seen.isPartial ? " that you can read, and an unknown number of others" : ""}` : "an unknown number of keys, because your token cannot list them";
+  const question = `This ends the session ${Name || ID} and ${effect}: ${count}. The holder is not notified.`;
   return { question, names, run, done: "The session was invalidated." };
 }
 
@@ -103,7 +104,8 @@ function Locks({ route }: { route: Route }) {
   const [prefix, setPrefix] = useState("");
   const [searched, setSearched] = useState<string>();
   const [again, setAgain] = useState(0);
-  const live = usePolled([dc, searched], searched === undefined ? undefined : (signal) => locked(dc, searched, signal), 10_000, again);
+  const found = usePolled([dc, searched], searched === undefined ? undefined : (signal) => locked(dc, searched, signal), 10_000, again);
+  const live = { ...mapped(found, ({ rows }) => rows), isPartial: Boolean(found.data?.isPartial) };
   const sessions = useLive<Session[]>("/v1/session/list", { dc });
   const names = new Map((sessions.data ?? []).map((s) => [s.ID, s]));
   const refresh = () => setAgain((count) => count + 1);

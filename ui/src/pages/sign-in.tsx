@@ -8,8 +8,7 @@ import { settings } from "../core/settings";
 import { keep, kept } from "../core/storage";
 import { useStore } from "../core/store";
 import { when } from "../core/time";
-import { dropReadData, onSignInRequest, setToken, token, tokenVersion } from "../core/token";
-import { pause } from "../core/wait";
+import { dropReadData, loginDatacenter, onSignInRequest, setToken, token, tokenVersion } from "../core/token";
 import { Dialog } from "../components/dialog";
 import { Icon } from "../components/icons";
 import { notify } from "../components/notifications";
@@ -20,9 +19,8 @@ const WAITING = "concord:oidc";
 /** Storage key for the last auth method, which is preselected. */
 const METHOD = "concord:method";
 
-/** Times in milliseconds. */
+/** Time in milliseconds. */
 const CHECK_INTERVAL = 2_000;
-const LOGOUT_WAIT = 2_000;
 
 /** Returns the token in use. A blocking query would not notice its expiration or a change of its permissions, so this polls it. */
 function useOwnToken(dc: string): { own: Token | undefined; isInvalid: boolean } {
@@ -76,10 +74,13 @@ function Enter({ route, onClose, has, own }: { route: Route; onClose: () => void
     onClose();
   };
   const signOut = async () => {
-    // A token from a login is no longer needed and is deleted; any other token is kept.
-    await Promise.race([write("POST", "/v1/acl/logout").catch(() => {}), pause(LOGOUT_WAIT)]);
+    const [old, loginDc] = [token(), loginDatacenter()];
     setToken("");
     onClose();
+    // A token from a login is no longer needed and is deleted; the servers refuse that for any other token.
+    await write("POST", "/v1/acl/logout", { dc: loginDc || route.datacenter }, undefined, old).catch((error: unknown) => {
+      if (loginDc && !hasReason(error, "unknown-token")) notify(`The token of your login may still be valid. ${messageOf(error)}`, true);
+    });
   };
   return (
     <Dialog title="Your token" onClose={onClose}>
@@ -146,7 +147,7 @@ async function finish(route: Route): Promise<void> {
     if (!waiting || !code) throw new Error(route.query.get("error_description") ?? "The login was not completed. Try again.");
     const body = { AuthMethod: waiting.method, State: state, Code: code, ClientNonce: waiting.nonce };
     const made = await write<Token>("POST", "/v1/acl/oidc/callback", { dc: waiting.dc }, body);
-    setToken(made.SecretID ?? "");
+    setToken(made.SecretID ?? "", waiting.dc);
     notify("You are signed in.");
   } catch (error) {
     notify(messageOf(error), true);

@@ -11,7 +11,7 @@ import { clock, span } from "../core/time";
 import { blindPeriods, type History, keyOf, outageBefore, type Segment, segmentsOf, type State, stateOf, timeOf, type Track } from "../core/timeline";
 import type { Change, Check } from "../core/types";
 import { AwaitHistory, ChangeList } from "../components/changes";
-import { Card, Select } from "../components/common";
+import { Card, Select, Unknown } from "../components/common";
 import { useNow } from "../components/time";
 import type { Instance } from "./instances";
 import { sidecarsOf, useSidecars } from "./sidecars";
@@ -92,7 +92,12 @@ export function ServiceTimeline({ dc, name, instances }: { dc: string; name: str
     return [...new Map([...past, ...instances.map((one) => lane(one.Node.Node, one.Service.ID, one))]).values()];
   };
   const isLoading = sidecars.data === undefined && sidecars.error === undefined;
-  return <Timeline dc={dc} queries={isLoading ? [] : names.map((service) => ({ service }))} lanesOf={lanesOf} />;
+  return (
+    <>
+      <Unknown subject="Sidecars" live={sidecars} permission="service:read" />
+      <Timeline dc={dc} queries={isLoading ? [] : names.map((service) => ({ service }))} lanesOf={lanesOf} />
+    </>
+  );
 }
 
 /** `parts` has the instance and its sidecars, as far as they are still registered. */

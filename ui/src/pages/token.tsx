@@ -10,8 +10,9 @@ import { setToken } from "../core/token";
 import type { Policy, Role, Token } from "../core/types";
 import { ObjectChanges } from "../components/changes";
 import { useDraft } from "../components/draft";
+import { AwaitForm } from "../components/form";
 import { ConfirmButton } from "../components/action";
-import { ActionButton, Await, Card, Facts, Page, TextField } from "../components/common";
+import { ActionButton, Card, Facts, Page, TextField } from "../components/common";
 import { Explain } from "./explain";
 import { Identities, Pick } from "./permissions";
 
@@ -29,7 +30,7 @@ export function TokenPage({ route, id }: { route: Route; id: string }) {
   const live = useAclObject(read, route.datacenter);
   return (
     <Page title={isNew ? "New token" : live.data?.Description || "Token"} crumbs={[["Tokens", link(route.datacenter, ["acls", "tokens"])]]}>
-      <Await live={isNew ? { data: EMPTY } : live}>{(found) => <Form key={found.AccessorID} route={route} found={found} />}</Await>
+      <AwaitForm live={isNew ? { data: EMPTY } : live}>{(found) => <Form key={found.AccessorID} route={route} found={live.data ? found : withoutSecret(found)} />}</AwaitForm>
       {!isNew && <ObjectChanges dc={route.datacenter} kind="token" name={id} />}
     </Page>
   );

@@ -6,9 +6,10 @@ import { link, Link, type Route } from "../core/router";
 import type { Connection, ConnectionOrigin, Topology as Graph } from "../core/schema";
 import { settings } from "../core/settings";
 import type { Intention } from "../core/types";
+import { plural } from "../core/words";
 import { ActionChip, intentionLink, intentionTitle, Verdict } from "../components/intention";
 import { Chip, Mark } from "../components/status";
-import { Await, Card, Empty, plural } from "../components/common";
+import { Await, Card, Empty } from "../components/common";
 
 const ORIGINS: Record<ConnectionOrigin, string> = {
   upstream: "upstream of its proxy",

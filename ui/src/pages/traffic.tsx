@@ -6,7 +6,8 @@ import { go, link, Link, type Route } from "../core/router";
 import type { TrafficMap } from "../core/schema";
 import { settings } from "../core/settings";
 import { drawable, type Edge, formatRate, formatShare, graphOf, hasProxy, isProblem, type Vertex } from "../core/traffic";
-import { Absent, Await, Card, Checkbox, Empty, matches, Page, plural, Search, Select } from "../components/common";
+import { plural } from "../core/words";
+import { Absent, Await, Card, Checkbox, Empty, matches, Page, Search, Select } from "../components/common";
 import { Chip } from "../components/status";
 import { Drawing, problemOf, rateOf, Share } from "./traffic-map";
 
