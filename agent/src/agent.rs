@@ -291,7 +291,15 @@ async fn reload(
     parts.notifier.reloaded();
     parts.reload_report.send_replace(settings.report(reloaded.as_ref().err()));
     reloaded.map_err(|error| format!("{error:#}"))?;
-    Ok(Reloaded { needs_restart: settings.pending.clone() })
+    let overridden = parts.tokens.overridden();
+    for key in &overridden {
+        tracing::warn!(
+            target: "agent::agent",
+            key,
+            "Setting changed, but the token from `consul acl set-agent-token` takes precedence"
+        );
+    }
+    Ok(Reloaded { needs_restart: settings.pending.clone(), overridden })
 }
 
 /// Reloads the configuration and applies the settings that can change at run time. The log names
@@ -306,7 +314,8 @@ async fn use_new_settings(
     for warning in warnings {
         tracing::warn!(target: "agent::agent", "{warning}");
     }
-    // A mistake in a watch or a certificate must change nothing.
+    // A mistake in a definition, a watch or a certificate must change nothing.
+    let mut definitions = local::Definitions::read(&config.services, &config.checks)?;
     let watches = parts.watches.prepare(config)?;
     parts.tls.reload(&config.tls)?;
     log::set_level(config.log_level.as_str())?;
@@ -319,8 +328,8 @@ async fn use_new_settings(
         server.reconfigure(config);
     }
     parts.local.reconfigure(&config.node_meta, config.discard_check_output);
-    let (services, checks) = start::definitions(config, &parts.tokens)?;
-    parts.local.reload(&services, &checks).await?;
+    definitions.set_default_token(&parts.tokens.file_registration());
+    parts.local.reload(&definitions.services, &definitions.checks).await?;
     parts.watches.replace(watches);
     for setting in settings.loaded.changed(new).filter(|it| it.reloadable) {
         tracing::info!(target: "agent::agent", key = setting.key, "Setting changed");

@@ -24,8 +24,8 @@ use http_api::{AgentContext, HttpState};
 use local::events::Events;
 use local::remote_exec::RemoteExec;
 use local::watch::run::{ReadyWatch, Watches};
-use local::{CheckSpec, LocalAgent, ServiceSpec, StandaloneCheckSpec, watch};
-use model::{Json, NodeName, Token};
+use local::{Definitions, LocalAgent, watch};
+use model::{Json, NodeName};
 use raft::lock::DataDirLock;
 use raft::node::RaftNode;
 use rpc::directory::Directory;
@@ -481,40 +481,6 @@ fn own_client(config: &Config, tls: &config::Tls) -> Result<client::Client> {
     Ok(client::Client::with_tls(&address, &tls)?)
 }
 
-/// Returns the services and checks in the configuration files.
-pub(crate) fn definitions(
-    config: &Config,
-    tokens: &Tokens,
-) -> Result<(Vec<ServiceSpec>, Vec<StandaloneCheckSpec>)> {
-    let services = config.services.iter().map(|json| serde_json::from_value(json.clone()));
-    let checks = config.checks.iter().map(check_definition);
-    let mut services: Vec<ServiceSpec> =
-        services.collect::<Result<_, _>>().context("a service definition in the configuration")?;
-    let mut checks: Vec<StandaloneCheckSpec> =
-        checks.collect::<Result<_, _>>().context("a check definition in the configuration")?;
-    let own = services.iter_mut().map(|service| &mut service.token);
-    for token in own.chain(checks.iter_mut().map(|check| &mut check.token)) {
-        if *token == Token::default() {
-            *token = tokens.file_registration();
-        }
-    }
-    Ok((services, checks))
-}
-
-/// Parses a check definition: the check, its service and its token.
-fn check_definition(json: &model::Json) -> serde_json::Result<StandaloneCheckSpec> {
-    let text = |key: &str| json[key].as_str().unwrap_or_default().to_owned();
-    let mut check: CheckSpec = serde_json::from_value(json.clone())?;
-    if check.check_id.is_empty() {
-        check.check_id = text("ID").into();
-    }
-    Ok(StandaloneCheckSpec {
-        service_id: text("ServiceID").into(),
-        token: Token::new(text("Token")),
-        check,
-    })
-}
-
 async fn start_registrations(
     config: &Arc<Config>,
     tasks: &Tasks,
@@ -523,7 +489,9 @@ async fn start_registrations(
     settings: local::LocalSettings,
     affinity: Option<Arc<ClusterAffinity>>,
 ) -> Result<Arc<LocalAgent>> {
-    let (services, checks) = definitions(config, &settings.tokens)?;
+    let mut definitions = Definitions::read(&config.services, &config.checks)?;
+    definitions.set_default_token(&settings.tokens.file_registration());
+    let Definitions { services, checks } = definitions;
     let backend = backend.clone();
     let pool = lan.clone();
     let call: local::ServerCall = Arc::new(move |request| {

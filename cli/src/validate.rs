@@ -54,6 +54,7 @@ fn run(parsed: &Parsed) -> Outcome {
         check_data_dir(data_dir).context(failed)?;
     }
     check_authority(&loaded.config).context("connect.ca_config").context(failed)?;
+    local::Definitions::read(&loaded.config.services, &loaded.config.checks).context(failed)?;
     warnings.extend(check_certificates(&loaded.config).context(failed)?);
     warnings.extend(loaded.warnings);
     let report = if parsed.is_set(QUIET) {

@@ -87,6 +87,8 @@ fn run(parsed: &Parsed) -> Outcome {
         (true, true) => vec![from_flags(parsed)?],
         (false, false) => super::from_files(&parsed.args, NAME)?,
     };
+    // The agent only finds a mistake after it has registered the services before it.
+    local::Definitions::read(services.get(1..).unwrap_or_default(), &[]).context("Error")?;
     with_agent(parsed, async |client| {
         for service in &services {
             let name = super::text(service, "Name");

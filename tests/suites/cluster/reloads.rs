@@ -84,6 +84,50 @@ fn a_reload_names_pending_settings_and_fails_while_one_protects_access() {
 }
 
 #[test]
+fn a_reload_fails_while_a_token_from_the_api_hides_a_changed_one() {
+    let acl = |token: &str| {
+        let tokens = json!({"initial_management": "root", "default": token});
+        json!({"acl": {"enabled": true, "default_policy": "allow", "tokens": tokens}})
+    };
+    let server = Configured::start(|_| acl("anonymous"));
+    let body = br#"{"Token":"root"}"#;
+    server.agent.request_with_retry("PUT", "/v1/agent/token/default", body);
+    assert_eq!(server.reload(&acl("anonymous")), (Some(0), String::new()));
+    for _ in 0..2 {
+        let (code, errors) = server.reload(&acl("weak"));
+        assert!(code == Some(1) && errors.contains("acl.tokens.default"), "{code:?} {errors}");
+    }
+    assert_eq!(server.reload(&acl("root")), (Some(0), String::new()));
+}
+
+#[test]
+fn an_invalid_definition_fails_the_validation_and_registers_no_other_one() {
+    let with = |port: u16, other: Value| json!({"services": [{"name": "a", "port": port}, other]});
+    let server = Configured::start(|_| with(1, json!({"name": "b"})));
+    let file = server.path("agent.json").display().to_string();
+    let check = json!({"tcp": "127.0.0.1:1", "udp": "127.0.0.1:1", "interval": "1m"});
+    let upstream = json!({"destination_name": "a", "destination_port": "p", "local_bind_port": 1});
+    let sidecar = json!({"sidecar_service": {"proxy": {"upstreams": [upstream]}}});
+    for (invalid, cause) in [
+        (json!({"name": "b", "check": check}), "TCP and UDP"),
+        (json!({"name": "b", "port": 1, "connect": sidecar}), "DestinationPort"),
+    ] {
+        let mut settings = with(2, invalid);
+        let reloaded = server.reload(&settings);
+        let registered = outcome(&server.agent.command(&["services", "register", &file]));
+        settings["data_dir"] = json!(server.path("data"));
+        settings["bind_addr"] = "127.0.0.1".into();
+        server.write(&settings);
+        let mut validate = std::process::Command::new(Program::ours().path());
+        let validated = outcome(&validate.args(["validate", &file]).output().unwrap());
+        for (code, errors) in [reloaded, registered, validated] {
+            assert!(code == Some(1) && errors.contains(cause), "{code:?} {errors}");
+        }
+        assert_eq!(server.agent.get_json("/v1/agent/service/a")["Port"], 1);
+    }
+}
+
+#[test]
 fn the_files_can_follow_a_rotated_gossip_key() {
     const KEYS: [&str; 2] = ["MDEyMzQ1Njc4OWFiY2RlZg==", "ZmVkY2JhOTg3NjU0MzIxMA=="];
     let server = Configured::start(|_| json!({"encrypt": KEYS[0]}));

@@ -88,6 +88,8 @@ pub struct PersistError {
 struct Inner {
     configured: AclTokens,
     set: StoredTokens,
+    /// The configured tokens at the time at which those in `set` took their place.
+    superseded: StoredTokens,
     /// A configured agent token, and the one that has replaced it.
     replaced: Option<(Token, Token)>,
 }
@@ -110,8 +112,12 @@ impl Tokens {
     pub fn open(configured: AclTokens, dir: Option<&Path>) -> std::io::Result<Self> {
         let file = dir.map(|dir| dir.join("acl-tokens.json"));
         let set = file.as_deref().map_or(Ok(None), read)?.unwrap_or_default();
+        let mut superseded = StoredTokens::default();
+        for (kind, _, token) in by_kind(&configured) {
+            *superseded.slot(kind) = Some(token.clone());
+        }
         Ok(Self {
-            inner: RwLock::new(Inner { configured, set, replaced: None }),
+            inner: RwLock::new(Inner { configured, set, superseded, replaced: None }),
             file: Mutex::new(file),
         })
     }
@@ -192,7 +198,10 @@ impl Tokens {
             write(file, &set)
                 .map_err(|cause| PersistError { path: file.display().to_string(), cause })?;
         }
-        self.inner.write().set = set;
+        let inner = &mut *self.inner.write();
+        inner.set = set;
+        let configured = by_kind(&inner.configured).into_iter().find(|(other, ..)| *other == kind);
+        *inner.superseded.slot(kind) = configured.map(|(.., token)| token.clone());
         Ok(())
     }
 
@@ -206,6 +215,32 @@ impl Tokens {
     pub fn configure(&self, configured: AclTokens) {
         self.inner.write().configured = configured;
     }
+
+    /// Returns the settings that have got a new token since another one was set over HTTP. The new
+    /// token is not in force.
+    #[must_use]
+    pub fn overridden(&self) -> Vec<String> {
+        let Inner { configured, set, superseded, .. } = &mut *self.inner.write();
+        let is_overridden = |(kind, _, token): &(Kind, &str, &Token)| {
+            let is_new =
+                !token.secret().is_empty() && superseded.slot(*kind).as_ref() != Some(token);
+            is_new && set.slot(*kind).as_ref().is_some_and(|set| set != *token)
+        };
+        let overridden = by_kind(configured).into_iter().filter(is_overridden);
+        overridden.map(|(_, name, _)| format!("acl.tokens.{name}")).collect()
+    }
+}
+
+/// Returns each configured token that the API can replace, with its name below `acl.tokens`.
+fn by_kind(tokens: &AclTokens) -> [(Kind, &'static str, &Token); 6] {
+    [
+        (Kind::Default, "default", &tokens.default),
+        (Kind::Agent, "agent", &tokens.agent),
+        (Kind::Recovery, "agent_recovery", &tokens.agent_recovery),
+        (Kind::Replication, "replication", &tokens.replication),
+        (Kind::FileRegistration, "config_file_service_registration", &tokens.file_registration),
+        (Kind::Dns, "dns", &tokens.dns),
+    ]
 }
 
 /// Writes a file that only the owner can read. It is written to a temporary file first and then

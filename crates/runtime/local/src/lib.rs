@@ -16,6 +16,7 @@ pub mod checks;
 pub mod cluster_runner;
 mod compare;
 mod coverage;
+mod definitions;
 mod downtime;
 mod error;
 pub mod events;
@@ -41,6 +42,7 @@ pub mod watch;
 
 pub use agent::{LocalAgent, LocalSettings, ServerCall};
 pub use author::Author;
+pub use definitions::Definitions;
 pub use error::LocalError;
 pub use identity::{IdentityError, load_node_id, node_id_of_host, node_id_of_name, verify_node_id};
 pub use load::OpenError;

@@ -32,6 +32,9 @@ pub enum OpenError {
     /// The data directory cannot be used.
     #[error(transparent)]
     Store(#[from] StoreError),
+    /// A definition has a value that does not fit its field.
+    #[error("invalid definition of a service or check: {0}")]
+    Definition(#[from] serde_json::Error),
     /// A service in a configuration file is invalid.
     #[error("Failed to register service {name:?}: {cause}")]
     Service {

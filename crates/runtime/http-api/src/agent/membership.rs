@@ -212,7 +212,7 @@ pub async fn force_leave(call: &Call<'_>) -> HttpResult {
 /// `PUT /v1/agent/reload`. As in Consul, the response has no body if all settings are in force.
 pub async fn reload(call: &Call<'_>) -> HttpResult {
     match call.state.agent.control.reload().await {
-        Ok(reloaded) if reloaded.needs_restart.is_empty() => done(),
+        Ok(reloaded) if reloaded == model::Reloaded::default() => done(),
         Ok(reloaded) => Reply::json_of(&reloaded),
         Err(reason) => Err(Failure::new(StatusCode::INTERNAL_SERVER_ERROR, reason.to_string())),
     }
