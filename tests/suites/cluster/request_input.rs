@@ -134,6 +134,7 @@ fn every_route_refuses_the_conditions_and_selections_that_it_lacks() {
         }
     }
     assert!(wrong.is_empty(), "{} of {sent} were not refused:\n{}", wrong.len(), wrong.join("\n"));
+    assert_refused(&agent, ("GET", "/v1/health/service/a?passingOnly=1", ""), "mean passing?");
     for list in ["acl/tokens", "session/list", "kv/", "history"] {
         assert_refused(&agent, ("GET", &format!("/v1/{list}?filter=a"), ""), "\"filter\"");
     }
@@ -203,6 +204,7 @@ fn a_mistake_in_a_write_changes_nothing() {
     for (path, body, cause) in [
         ("catalog/deregister", r#"{"Node":"web","Service":"web"}"#, "did you mean ServiceID?"),
         ("catalog/deregister", r#"{"Node":"web","Service":""}"#, "did you mean ServiceID?"),
+        ("catalog/deregister", r#"{"Node":"web","ServiceName":""}"#, "ServiceName"),
         ("catalog/deregister", r#"{"Node":"web"},"ServiceID":"web"}"#, "trailing characters"),
         ("catalog/deregister", r#"{"Node":"web","Token":"weak"}"#, "X-Consul-Token"),
         ("catalog/deregister?dc=dc2", r#"{"Node":"web"}"#, "datacenter"),
@@ -244,6 +246,8 @@ fn a_registration_loses_no_check_and_no_destination() {
         (&*upstream(r#""DestinationPort":"admin""#), "DestinationPort"),
         (&upstream(r#""DestinationNamespace":"team""#), "DestinationNamespace"),
         (&upstream(r#""DestinationPartition":"team""#), "Enterprise"),
+        (r#""Token":"unknown""#, "ACL not found"),
+        (r#""Token":"anonymous""#, "service:write"),
         (r#""Connect":{"Sidecar":{}}"#, "did you mean SidecarService?"),
         (r#""Check":{"TTL":"1m","DeregisterCriticalServiceAfter":["1m"]}"#, "a duration"),
         (r#""Check":{"TCP":"127.0.0.1:1","UDP":"127.0.0.1:1","Interval":"1m"}"#, "TCP and UDP"),
@@ -295,12 +299,15 @@ fn what_clients_of_consul_send_without_effect_is_accepted() {
     ] {
         agent.put(&format!("/v1/{path}?dc=dc1&wait=1s&stale&ns=&_=1"), &format!("{{{fields}}}"));
     }
-    let options = "near=_agent&index=0&cached&filter=&passing=false&nocache=1&ts=2&pretty";
+    let options = "near=_agent&index=0&cached&filter=&passing=false&nocache=1&ts=2&format=json";
     for path in ["catalog/service/a", "agent/self", "session/list", "status/leader"] {
         assert_eq!(read(&agent, &format!("/v1/{path}?{options}")).0, 200, "{path}");
     }
     let selected = agent.get_json("/v1/catalog/datacenters?node-meta=rack:1&filter=Node==a");
     assert_eq!(selected, json!(["dc1"]));
+    assert_eq!(read(&agent, "/v1/health/service/a?passing&passing=true").0, 200);
+    agent.put("/v1/catalog/register?node-meta=rack:1", r#"{"Node":"b","Address":"a"}"#);
+    assert_eq!(agent.get_json("/v1/catalog/node/b")["Node"]["Meta"], json!({"rack": "1"}));
 }
 
 #[test]

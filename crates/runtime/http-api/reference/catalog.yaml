@@ -17,6 +17,8 @@ added_parameters:
 
 endpoints:
 - name: PUT /v1/catalog/register
+  parameters:
+    node-meta: '**Concord only.** `KEY:VALUE` that is added to `NodeMeta`; can be repeated.'
   permission: '`node:write` to create or change the node, and `service:write` for the service'
   about: |-
     Use this endpoint for machines without an agent, such as a managed database. Checks that you register here are not run, unless you enable [external checks](../../guides/agentless.md#external-nodes).

@@ -13,6 +13,10 @@ use super::{audit_log, decode, wan_addresses};
 /// Registers a node with an optional service and checks.
 pub async fn register(call: &mut Call<'_>) -> HttpResult {
     let mut registration: Registration = local_change(call).await?;
+    // py-consul sends the metadata as parameters.
+    for (key, value) in call.node_meta() {
+        registration.node_meta.get_or_insert_default().entry(key).or_insert(value);
+    }
     call.audit(|| audit_log::of_registration(&registration));
     if let Some(service) = &mut registration.service {
         refuse_peer("Service.PeerName", &service.peer_name)?;

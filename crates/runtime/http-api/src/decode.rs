@@ -24,6 +24,10 @@ const UNUSED_FIELDS: [(&str, &[&str]); 8] = [
     ("ServiceSpec", &["ContentHash", "CreateIndex", "ModifyIndex"]),
 ];
 
+/// Structs in which a missing field deletes more. An unknown field is an error here even if it is
+/// empty, as `{"Node": "a", "ServiceName": "$UNSET"}` would deregister the node.
+const WITHOUT_EMPTY_FIELDS: [&str; 2] = ["Deregistration", "KvOperation"];
+
 /// Other names of the fields of a check.
 const CHECK_ALIASES: [(&str, &str); 2] = [("ID", "CheckID"), ("Args", "ScriptArgs")];
 
@@ -112,7 +116,8 @@ fn is_unused(field: &Decoder<'_>) -> bool {
 }
 
 fn refuse(field: &Decoder<'_>) -> Result<(), DecodeError> {
-    if is_tenancy(field)? || is_unused(field) || field.states_nothing() {
+    let may_be_empty = field.unknown_in().is_none_or(|it| !WITHOUT_EMPTY_FIELDS.contains(&it));
+    if is_tenancy(field)? || is_unused(field) || (may_be_empty && field.states_nothing()) {
         Ok(())
     } else {
         lenient::refuse(field)

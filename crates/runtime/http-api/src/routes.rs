@@ -239,7 +239,7 @@ pub static ROUTES: &[Route] = routes! {
     }
 
     "/v1/catalog/register": DISCOVERY.counter("catalog_register") => {
-        PUT Servers ["dc"] => catalog::register,
+        PUT Servers ["dc node-meta*"] => catalog::register,
     }
     "/v1/catalog/deregister": DISCOVERY.counter("catalog_deregister") => {
         PUT Servers ["dc"] => catalog::deregister,

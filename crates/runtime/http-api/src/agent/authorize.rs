@@ -31,11 +31,29 @@ fn is_loopback(call: &Call<'_>) -> bool {
 /// Returns the author of a service registration, whose sidecar may have its own token.
 pub async fn of_registration(call: &Call<'_>, spec: &ServiceSpec) -> Result<Author, Failure> {
     let author = author(call).await?;
+    require_sync_token(call, &spec.token, Some(&spec.name)).await?;
     match spec.sidecar().filter(|sidecar| sidecar.token != Token::default()) {
         Some(sidecar) => {
             Ok(author.with_sidecar(call.state.acl_resolver.caller(&sidecar.token).await?))
         }
         None => Ok(author),
+    }
+}
+
+/// Refuses the token of a definition if the agent could not write the definition to the catalog with
+/// it. The request has only shown that its own token may.
+pub async fn require_sync_token(
+    call: &Call<'_>,
+    token: &Token,
+    service: Option<&str>,
+) -> Result<(), Failure> {
+    if *token == call.token() {
+        return Ok(());
+    }
+    let caller = call.state.acl_resolver.caller(token).await?;
+    match service.filter(|_| !caller.is_confined()) {
+        Some(name) => Ok(caller.require(acl::Resource::Service, name, acl::Level::Write)?),
+        None => Ok(()),
     }
 }
 

@@ -87,6 +87,7 @@ pub async fn register_check(call: &mut Call<'_>) -> HttpResult {
     if spec.token.secret().is_empty() {
         spec.token = call.token();
     }
+    authorize::require_sync_token(call, &spec.token, None).await?;
     if shared::register_check(call, &spec).await? {
         return done();
     }

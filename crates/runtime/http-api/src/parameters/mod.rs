@@ -121,6 +121,7 @@ pub fn check(endpoint: &Endpoint, query: &Query<'_>) -> Result<(), BadParameter>
         let shown = || name.chars().take(64).collect();
         match kind_of(name) {
             _ if tolerates(endpoint, name) => {}
+            _ if (name, value) == ("format", "json") => {}
             Some(Kind::Boolean) if is_off(value) => {}
             Some(Kind::Integer | Kind::Text) if value.is_empty() => {}
             Some(_) => return Err(BadParameter::Unsupported { name: shown(), advice: own() }),
@@ -140,7 +141,11 @@ pub fn check(endpoint: &Endpoint, query: &Query<'_>) -> Result<(), BadParameter>
 fn meant(endpoint: &Endpoint, name: &str) -> Option<&'static str> {
     // Every name of two letters, such as `ts`, would resemble `dc` or `ns`.
     let is_distinct = |known: &&str| known.len() > 2 || known.eq_ignore_ascii_case(name);
+    // As in `passingOnly`. A short name is part of too many words, as `times` is of `timestamp`.
+    let lower = name.to_ascii_lowercase();
+    let is_part = |own: &&str| own.len() > "times".len() && lower.contains(own);
     lenient::closest(name, names(endpoint).chain(GENERAL).filter(is_distinct))
+        .or_else(|| names(endpoint).find(is_part))
 }
 
 /// Refuses a value that the handler would not see because of an earlier one.
@@ -155,7 +160,10 @@ fn check_repetition(
     }
     let is_hidden = match name {
         "node-meta" => query.all(name).find(|other| key(other) == key(value)) != Some(value),
-        _ if query.get(name) == Some(value) || kind_of(name) == Some(Kind::Flag) => false,
+        _ if query.text(name) == value => false,
+        _ if matches!(kind_of(name), Some(Kind::Flag | Kind::Boolean)) => {
+            is_off(query.text(name)) != is_off(value)
+        }
         _ => !listed(endpoint).any(|own| own.strip_suffix('*') == Some(name)),
     };
     if is_hidden { Err(BadParameter::Repeated(name.to_owned())) } else { Ok(()) }
