@@ -202,6 +202,14 @@ describe("the editor of a key", () => {
     assert.deepEqual([await stored("brief"), (await entry("brief")).ExpireTime], ["typed", undefined]);
   });
 
+  it("recognizes its own write after a lost response", async () => {
+    await edit("lost", "text");
+    await agent.put("/v1/kv/lost", "text!");
+    await press("Save");
+    assert.match(await outcome(), /already has this value/);
+    await view.page.getByText("There are no past versions").waitFor();
+  });
+
   it("quotes a name in the command for a key that browsers cannot request", async () => {
     await view.goto(`dc1/kv?key=${encodeURIComponent("../a';id")}`);
     await view.page.getByText(`consul kv get -- '../a'\\'';id'`).waitFor();
@@ -223,6 +231,19 @@ describe("the editor of a key", () => {
 });
 
 describe("wrong input", () => {
+  it("asks before it saves a list as one name, or an unknown protocol", async () => {
+    await view.goto("dc1/intentions/new?to=listed");
+    await view.page.getByLabel("Source").fill("web, api");
+    await press("Save");
+    await dialog().getByText("“web, api” is saved as the name of one service").waitFor();
+    await view.goto("dc1/config/service-defaults");
+    await view.page.getByLabel("Entry as JSON").fill('{"Kind": "service-defaults", "Name": "typo", "Protocol": "htp"}');
+    await press("Save");
+    await dialog().getByText("The protocol “htp”").waitFor();
+    assert.deepEqual([await json("config/service-intentions"), await json("config/service-defaults")], [[], []]);
+    assert.match(await confirm("Save anyway"), /was saved/);
+  });
+
   it("names the field and the fix, and saves nothing", async () => {
     const original = await json("operator/autopilot/configuration");
     for (const [path, label, text, expected] of [
@@ -285,6 +306,26 @@ describe("maintenance and deregistration", () => {
     await press("Deregister");
     assert.equal(await command(), "consul services deregister -id=web-1");
     assert.equal(await dialog().getByRole("button", { name: "Deregister" }).count(), 0);
+  });
+
+  it("changes nothing on another agent behind the same address", async () => {
+    // Like a load balancer, this sends the write to the client, which has an instance with the same ID.
+    await view.page.route(/v1\/agent\/(service|maintenance)/, async (route) => {
+      const answer = await fetch(route.request().url().replace(agent.url, client.url), { method: "PUT", headers: { "X-Consul-Token": agent.token ?? "" } });
+      await route.fulfill({ status: answer.status, body: await answer.text() });
+    });
+    const command = (text) => dialog().getByRole("region", { name: "Command" }).getByText(text).waitFor();
+    for (const path of ["services/web/n1/web-1", "nodes/n1"]) {
+      await startMaintenance(path);
+      await choose("Start maintenance");
+      await command("consul maint -enable");
+    }
+    await open("services/web/n1/web-1", "Deregister");
+    await choose("Deregister");
+    await command("consul services deregister -id=web-1");
+    await view.page.unrouteAll();
+    const state = async (path) => Object.keys((await client.request("GET", `/v1/agent/${path}`)).json());
+    assert.deepEqual([await state("services"), await state("checks")], [["web-1"], []]);
   });
 
   it("removes instances from their owner, so that they do not return", async () => {

@@ -103,7 +103,7 @@ signedIn("clears a typed gossip key and peering token at a sign-out", "cluster?t
   for (const tab of [page, other]) await tab.waitForFunction(() => [...document.querySelectorAll("main input")].every((input) => input.value === ""));
 });
 
-signedIn("says that ACLs hide keys from an export and from the deletion of a folder", "kv?prefix=team/", async ({ page }) => {
+signedIn("says that ACLs hide keys from an export and from the deletion of a folder", "kv?prefix=team/", async ({ page, goto }) => {
   for (const key of ["team/open", "team/private/a"]) await agent.put(`/v1/kv/${key}`, "x");
   await signIn(page, (await tokenWith("partial", 'key_prefix "" { policy = "write" } key_prefix "team/private/" { policy = "deny" }')).SecretID);
   const dialog = page.getByRole("dialog");
@@ -115,6 +115,32 @@ signedIn("says that ACLs hide keys from an export and from the deletion of a fol
   await dialog.getByRole("button", { name: "Delete folder" }).click();
   await page.getByText("1 key was deleted. team/ has keys that your token cannot read.").waitFor();
   assert.deepEqual((await agent.request("GET", "/v1/kv/team/?keys")).json(), ["team/private/a"]);
+  await goto("dc1/kv?prefix=team/private/");
+  await page.getByText("Your token cannot read any entries here").waitFor();
+});
+
+signedIn("takes no hidden check or lock for an absent one", "overview", async ({ page, goto }) => {
+  await agent.put("/v1/catalog/register", { Node: "db", Address: "10.0.0.5", Service: { Service: "pg" }, Check: { Name: "up", ServiceID: "pg", Status: "critical" } });
+  await agent.put(`/v1/kv/hidden?acquire=${(await agent.put("/v1/session/create", { Name: "ephemeral", Behavior: "delete" })).json().ID}`, "x");
+  await signIn(page, (await tokenWith("limited", 'node_prefix "" { policy = "read" } session_prefix "" { policy = "write" }')).SecretID);
+  await goto("dc1/nodes/db");
+  await page.getByText("There are no checks that your token can read").waitFor();
+  assert.equal(await page.getByText("Objects that your token cannot read are hidden").count(), 1);
+  await goto("dc1/sessions?tab=locks");
+  await page.getByRole("button", { name: "Find locks" }).click();
+  await page.getByText("Your token cannot read any locks here").waitFor();
+  await goto("dc1/sessions?q=ephemeral");
+  await page.getByRole("button", { name: "Invalidate" }).click();
+  await page.getByRole("dialog").getByText("and an unknown number of others").waitFor();
+});
+
+signedIn("keeps a ticked policy in the form after its deletion", "acls/tokens/new", async ({ page }) => {
+  const { ID } = (await agent.put("/v1/acl/policy", { Name: "short-lived", Rules: "" })).json();
+  await page.getByLabel("short-lived").check();
+  await agent.request("DELETE", `/v1/acl/policy/${ID}`);
+  await page.getByLabel(/short-lived.*was deleted/).click();
+  await page.getByRole("button", { name: "Save" }).click();
+  await page.getByText("The token was saved.").waitFor();
 });
 
 signedIn("takes no failed request for an empty answer", "kv", async ({ page, goto }) => {

@@ -160,6 +160,8 @@ describe("keys", () => {
     const entries = Array.from({ length: 150 }, (_, i) => ({ key: `in/${String(i).padStart(3, "0")}`, flags: i, value: btoa(`v${i}`) }));
     const take = (name, text) => page.locator('input[type="file"]').setInputFiles({ name, mimeType: "application/json", buffer: Buffer.from(text) });
     await take("in.json", JSON.stringify(entries));
+    await page.getByRole("dialog").getByText("150 of them are outside of app/").waitFor();
+    await page.getByRole("dialog").getByRole("button", { name: "Import" }).click();
     await page.getByText("150 keys were imported.").waitFor();
     assert.equal((await agent.request("GET", "/v1/kv/in/?keys")).json().length, 150);
     await take("bad.json", '{"no":1}');

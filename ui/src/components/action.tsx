@@ -2,7 +2,7 @@
 
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import { type Action, pendingAction, type Plan } from "../core/action";
+import { type Action, NeedsCommand, pendingAction, type Plan } from "../core/action";
 import { messageOf } from "../core/api";
 import { useStore } from "../core/store";
 import { Code } from "./code";
@@ -28,7 +28,8 @@ export async function carryOut({ run, done }: Plan, progress: (text: string) => 
     await run?.(progress);
     if (done) notify(done);
   } catch (error) {
-    notify(messageOf(error), true);
+    if (error instanceof NeedsCommand) pendingAction.set({ verb: "Run a command", plan: error.plan });
+    else notify(messageOf(error), true);
   }
 }
 

@@ -6,7 +6,7 @@ import { span } from "../core/time";
 import type { Check } from "../core/types";
 import type { Status } from "./status";
 import { Health } from "./status";
-import { Empty } from "./common";
+import { Empty, useMayBeHidden } from "./common";
 
 /** Last run of a check that the cluster runs. */
 type Run = Required<CheckRun>;
@@ -24,7 +24,8 @@ export function Checks({ checks, dc }: { checks: Check[]; dc: string }) {
   // Agents keep the definitions of their own checks.
   const node = checks.find((check) => Object.keys(check.Definition ?? {}).length > 0)?.Node;
   const runs = onlyCurrent(useLive<Run[]>(node === undefined ? undefined : "/v1/health/runs", { dc, node }));
-  if (checks.length === 0) return <Empty>There are no checks, so the status is passing.</Empty>;
+  const mayBeHidden = useMayBeHidden();
+  if (checks.length === 0) return <Empty>{mayBeHidden ? "There are no checks that your token can read. Hidden ones may be failing." : "There are no checks, so the status is passing."}</Empty>;
   const sorted = [...checks].sort((a, b) => ORDER.indexOf(a.Status) - ORDER.indexOf(b.Status) || a.Name.localeCompare(b.Name));
   return (
     <ul class="stack">

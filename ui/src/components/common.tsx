@@ -1,7 +1,7 @@
 // Common components of all pages.
 
-import type { ComponentChildren } from "preact";
-import { useId, useState } from "preact/hooks";
+import { type ComponentChildren, createContext } from "preact";
+import { useContext, useId, useState } from "preact/hooks";
 import { ApiError, messageOf, hasReason } from "../core/api";
 import { connection } from "../core/connection";
 import type { Live } from "../core/live";
@@ -133,17 +133,24 @@ export function Outdated({ since, error, class: name = "" }: { since: number; er
   );
 }
 
+/** An enclosing `Await` shows data of which ACLs hide a part. */
+const IsPartial = createContext(false);
+
+/** Reports whether ACLs may hide a part of the enclosing data, so that an empty list proves nothing. */
+export const useMayBeHidden = (): boolean => useContext(IsPartial) || isAnonymous();
+
 /** Shows data in its state: loading, current, outdated with a note, forbidden or failed. */
 export function Await<T>({ live, gone = <Empty>This object no longer exists.</Empty>, children }: AwaitProps<T>) {
-  const { data, error, outdatedSince } = live;
+  const { data, error, outdatedSince, isPartial = false } = live;
+  const isNoted = useContext(IsPartial);
   if (data === undefined && error === undefined) return <Waiting />;
   // The page has one note for a lost connection.
   const needsNote = outdatedSince !== undefined && connection.value.lostAt === undefined;
   return (
     <>
       {needsNote && <Outdated since={outdatedSince} error={error} />}
-      {data === undefined ? <Problem error={error} /> : data === null ? gone : children(data)}
-      {live.isPartial && <p class="detail">Objects that your token cannot read are hidden.</p>}
+      <IsPartial.Provider value={isNoted || isPartial}>{data === undefined ? <Problem error={error} /> : data === null ? gone : children(data)}</IsPartial.Provider>
+      {isPartial && !isNoted && <p class="detail">Objects that your token cannot read are hidden.</p>}
       {!data && hasUnsaved() && <p class="dim">Your unsaved changes are kept until you leave this page.</p>}
     </>
   );

@@ -6,6 +6,7 @@ import { kvPath } from "../core/kv";
 import { request, useLive, usePolled } from "../core/live";
 import { link, Link, type Route } from "../core/router";
 import { above, parent, treeNodes } from "../core/tree";
+import { compare } from "./browse";
 import { Icon } from "./icons";
 
 /** The names in a folder, or the error that prevents reading them. */
@@ -22,7 +23,7 @@ const RETRY = 15_000;
 async function folder(dc: string, prefix: string, signal: AbortSignal): Promise<Folder> {
   try {
     const { data } = await request<string[]>(kvPath(prefix), { dc, keys: true, separator: "/" }, signal);
-    return { prefix, names: (data ?? []).filter((name) => name !== prefix) };
+    return { prefix, names: (data ?? []).filter((name) => name !== prefix).sort(compare) };
   } catch (error) {
     return { prefix, names: [], error };
   }
@@ -34,7 +35,8 @@ function useFolders(dc: string, open: Set<string>): Folder[] {
   const load = (signal: AbortSignal) => Promise.all([...open].map((prefix) => folder(dc, prefix, signal)));
   const reloads = useMemo(() => ({}), [top.data, [...open].sort().join("\n")]);
   const every = (folders: Folder[] | null) => (folders?.some(({ error }) => error) ? RETRY : RELOAD);
-  return [{ prefix: "", names: top.data ?? [] }, ...(usePolled(dc, load, every, reloads).data ?? [])];
+  const names = useMemo(() => [...(top.data ?? [])].sort(compare), [top.data]);
+  return [{ prefix: "", names }, ...(usePolled(dc, load, every, reloads).data ?? [])];
 }
 
 export function Tree({ route, current }: { route: Route; current: string }) {

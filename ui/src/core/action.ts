@@ -31,6 +31,19 @@ export const pendingAction = new Store<Action | undefined>(undefined);
 // Another token may not read what the dialog shows.
 tokenVersion.subscribe(() => pendingAction.set(undefined));
 
+/** Runs an action at once, or after a confirmation if there is a `question`. */
+export async function askFirst(verb: string, question: string | false | undefined, run: () => Promise<unknown>): Promise<void> {
+  if (question) pendingAction.set({ verb, plan: { question, run } });
+  else await run();
+}
+
+/** Failure of an action that only a command can perform. `plan` shows the command. */
+export class NeedsCommand extends Error {
+  constructor(readonly plan: Plan) {
+    super(plan.question);
+  }
+}
+
 /** Returns a plan that calls `next` after its action has succeeded. */
 export function followedBy({ run, ...plan }: Plan, next: () => unknown): Plan {
   return { ...plan, run: run && ((progress) => run(progress).then(next)) };

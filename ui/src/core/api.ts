@@ -105,9 +105,9 @@ async function send<T>(method: string, url: string, read: (response: Response) =
     content = await (response.ok ? read(response) : response.text());
   } catch (error) {
     if (signal?.aborted) throw error;
-    const cause = deadline.aborted ? `The agent did not respond within ${span(timeout)}.` : "The agent does not respond.";
+    const cause = deadline.aborted ? `The agent, or a server that it asked, did not respond within ${span(timeout)}.` : "The agent does not respond. Check that it is running and reachable from this computer.";
     const outcome = method === "GET" ? "" : " The change may or may not have been made.";
-    throw new ApiError(0, `${cause} Check that it is running and reachable from this computer.${outcome}`);
+    throw new ApiError(0, `${cause}${outcome}`);
   }
   // The agent redirects `/v1/kv//a` to `/v1/kv/a`, which is another object.
   if (response.redirected && url.split("?")[0]?.includes("//")) {

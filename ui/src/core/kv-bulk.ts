@@ -78,20 +78,18 @@ export async function planImport(dc: string, all: Exported[]): Promise<Plan & { 
   const bytesOf = ({ key, value }: Exported) => key.length + value.length;
   const indexes = new Map<string, number>();
   const overwritten: string[] = [];
-  const alike: Exported[] = [];
   await inBatches(entries, bytesOf, async (batch) => {
     const results = await transact<{ KV: Entry }>(dc, batch.map(({ key }) => ({ KV: { Verb: "get-or-empty", Key: key } })));
     const stored = new Map(results.map(({ KV }) => [KV.Key, KV]));
-    for (const entry of batch) {
-      const { key, value, flags } = entry;
+    for (const { key, value, flags } of batch) {
       const old = stored.get(key);
       if (!old?.ModifyIndex) continue;
       indexes.set(key, old.ModifyIndex);
       if ((old.Value ?? "") !== value || String(old.Flags) !== String(flags)) overwritten.push(key);
-      else alike.push(entry);
     }
   });
-  const names = [...overwritten, ...(await withOtherExpiry(dc, alike))];
+  const retimed = await withOtherExpiry(dc, entries.filter(({ key }) => indexes.has(key)));
+  const names = [...new Set([...overwritten, ...retimed])];
   const store = async (batch: Exported[]) => {
     const stale = changedMeanwhile("One of the keys");
     const operation = ({ key, value, flags, expire_time }: Exported) => ({
@@ -104,9 +102,10 @@ export async function planImport(dc: string, all: Exported[]): Promise<Plan & { 
       if (!(await putIf(dc, only.key, fromBase64(only.value), only.flags, indexes.get(only.key) ?? 0, only.expire_time))) throw stale;
     });
   };
+  const expiry = retimed.length > 0 ? ` It can add, move or remove the expiration time of ${plural(retimed.length, "key")}.` : "";
   const expired = unique.length - entries.length;
   return {
-    question: `This imports ${plural(entries.length, "key")}, and overwrites ${plural(names.length, "key")} with another value, other flags or another expiration time.`,
+    question: `This imports ${plural(entries.length, "key")}, and overwrites ${plural(overwritten.length, "key")} with another value or other flags.${expiry}`,
     names: names.sort(),
     run: (progress) => changeAll(entries, bytesOf, "imported", progress, store),
     done: `${wereDone(entries.length, "imported")}${expired > 0 ? ` Skipped as expired: ${expired}.` : ""}`,

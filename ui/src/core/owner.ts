@@ -1,7 +1,7 @@
 // Maintenance and deregistration. An agent restores its own registrations in the catalog, so such a change must go to the owner.
 
-import { changedMeanwhile, type Plan } from "./action";
-import { ApiError, get, latest, segment, write } from "./api";
+import { changedMeanwhile, NeedsCommand, type Plan } from "./action";
+import { ApiError, get, latest, type Params, segment, write } from "./api";
 import { settings } from "./settings";
 import { transact } from "./txn";
 import type { Check, NodeRow, NodeService } from "./types";
@@ -44,6 +44,14 @@ function elsewhere({ Node }: Subject, command: string): Plan {
   return { question: `Only the agent of ${Node.Node} can do this. Open the UI of that agent${permission}, or run this on ${Node.Address}:`, command };
 }
 
+/** Sends a change to the agent of a node. Behind a load balancer, it can reach another agent than the last request, which refuses it. */
+async function writeToAgent({ Node }: Subject, path: string, params: Params, command: string): Promise<void> {
+  await write("PUT", path, { ...params, node: Node.Node }).catch((error: unknown) => {
+    const question = `The request reached another agent than that of ${Node.Node}, and changed nothing. Run this on ${Node.Address}:`;
+    throw error instanceof ApiError && error.status === 409 ? new NeedsCommand({ question, command }) : error;
+  });
+}
+
 /** Throws unless the catalog still has the registration that the user saw. The agent API takes no condition. */
 async function requireUnchanged(dc: string, subject: Subject): Promise<void> {
   if (!subject.Service) return;
@@ -58,16 +66,16 @@ export async function planDeregistration(dc: string, instance: Required<Subject>
   const source = Service.Meta?.["external-source"];
   const question = `This deregisters ${nameOf(instance)} and its checks.${source ? ` It comes from ${source}, which may register it again.` : ""}`;
   const done = `${ID} was deregistered.`;
+  const command = `consul services deregister -id=${quoted(ID)}`;
   if (owner === "this agent") {
     const run = async () => {
       await requireUnchanged(dc, instance);
-      await write("PUT", `/v1/agent/service/deregister/${segment(ID)}`);
+      await writeToAgent(instance, `/v1/agent/service/deregister/${segment(ID)}`, {}, command);
     };
     return { question: `${question} If a configuration file of the agent defines it, remove it there too.`, run, done };
   }
   const run = () => transact(dc, [{ Service: { Verb: "delete-cas", Node: Node.Node, Service: { ID, Service: Service.Service, ModifyIndex } } }], changedMeanwhile(nameOf(instance)));
   if (owner !== "another agent") return { question, run, done };
-  const command = `consul services deregister -id=${quoted(ID)}`;
   if (gossipCheck(instance)?.Status === "passing") return elsewhere(instance, command);
   return { question: `${question} The agent of the node has failed. If it returns, it registers the instance again; then run this on ${Node.Address}:`, command, run, done };
 }
@@ -92,8 +100,11 @@ export async function planMaintenance(dc: string, subject: Subject, reason: stri
   const inAgent = async () => {
     const Checks = (await latest<Check[]>(`/v1/health/node/${segment(Node.Node)}`, dc)) ?? [];
     if (maintenanceOf({ ...subject, Checks })?.ModifyIndex !== seen?.ModifyIndex) throw stale;
-    await write("PUT", id ? `/v1/agent/service/maintenance/${segment(id)}` : "/v1/agent/maintenance", { enable: String(!seen), reason }).catch((error: unknown) => {
-      throw owner === "shared" && error instanceof ApiError && error.missing ? new Error(`${onServer.question} ${command}`) : error;
+    const path = id ? `/v1/agent/service/maintenance/${segment(id)}` : "/v1/agent/maintenance";
+    const params = { enable: String(!seen), reason };
+    if (owner === "this agent") return writeToAgent(subject, path, params, command);
+    await write("PUT", path, params).catch((error: unknown) => {
+      throw error instanceof ApiError && error.missing ? new NeedsCommand(onServer) : error;
     });
   };
   const affected = Service ? nameOf(subject) : `each instance on ${Node.Node}`;

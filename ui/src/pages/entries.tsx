@@ -2,7 +2,7 @@
 
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
-import { changedMeanwhile } from "../core/action";
+import { askFirst, changedMeanwhile } from "../core/action";
 import { ApiError, latestInPrimary, segment, write } from "../core/api";
 import { jsonMistake, parseExact, stringify } from "../core/json";
 import { useLive } from "../core/live";
@@ -127,15 +127,25 @@ function textOf({ CreateIndex: _, ModifyIndex: __, ...content }: ConfigEntry): s
 
 const pathOf = (entry: ConfigEntry) => `/v1/config/${segment(entry.Kind)}/${segment(nameOf(entry))}`;
 
+const PROTOCOLS = ["tcp", "http", "http2", "grpc"];
+
+/** Returns a warning about an unknown protocol, which the API accepts. */
+function protocolWarning({ Protocol, Config }: ConfigEntry & { Protocol?: unknown; Config?: { protocol?: unknown } }): string | undefined {
+  const protocol = String(Protocol ?? Config?.protocol ?? "");
+  return protocol && !PROTOCOLS.includes(protocol.toLowerCase()) ? `The protocol “${protocol}” is none of ${PROTOCOLS.join(", ")}, so HTTP features do not apply to it.` : undefined;
+}
+
 function Form({ route, found, isNew }: { route: Route; found: ConfigEntry; isNew: boolean }) {
   const dc = route.datacenter;
   // Text of the stored version that a write may replace; `null` if the entry must not exist.
   const stored = textOf(found);
   const [{ base, text }, update] = useUnsaved("entry", { base: isNew ? null : stored, text: stored }, (state) => state.text !== (state.base ?? stored));
   const [theirs, setTheirs] = useState<ConfigEntry | null | undefined>();
-  /** Runs a check-and-set if the entry still has the text `base`, and shows the conflict otherwise. */
-  const ifUnchanged = async (entry: ConfigEntry, change: (cas: number) => Promise<boolean>) => {
+  /** Runs a check-and-set if the entry still has the text `base`, and shows the conflict otherwise. `result` is its text after the change. */
+  const ifUnchanged = async (entry: ConfigEntry, change: (cas: number) => Promise<boolean>, result?: string) => {
     const now = await latestInPrimary<ConfigEntry>(pathOf(entry), dc);
+    // An earlier write that timed out can have taken effect.
+    if (now && textOf(now) === result) return true;
     if (now && isNew) throw new ApiError(409, `The ${now.Kind} ${nameOf(now)} already exists. Open it to edit it.`);
     if ((now && textOf(now)) === base && (await change(now?.ModifyIndex ?? 0))) return true;
     setTheirs(await latestInPrimary<ConfigEntry>(pathOf(entry), dc));
@@ -147,10 +157,12 @@ function Form({ route, found, isNew }: { route: Route; found: ConfigEntry; isNew
     const body = (parseExact(text) ?? {}) as ConfigEntry;
     if (![body.Kind, nameOf(body)].every((name) => name && typeof name === "string")) throw new Error("Enter the Kind and the Name of the entry, as strings in one object.");
     if (!isNew && pathOf(body) !== pathOf(found)) throw new ApiError(0, "Kind and Name cannot be changed. Create a new entry instead.");
-    if (!(await ifUnchanged(body, (cas) => write("PUT", "/v1/config", { dc, cas }, body)))) return;
-    discardUnsaved();
-    notify("The entry was saved.");
-    go(link(dc, ["config"], { kind: found.Kind }));
+    await askFirst("Save anyway", protocolWarning(body), async () => {
+      if (!(await ifUnchanged(body, (cas) => write("PUT", "/v1/config", { dc, cas }, body), textOf(body)))) return;
+      discardUnsaved();
+      notify("The entry was saved.");
+      go(link(dc, ["config"], { kind: found.Kind }));
+    });
   };
   return (
     <form onSubmit={(event) => event.preventDefault()}>

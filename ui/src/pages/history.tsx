@@ -2,6 +2,7 @@
 
 import { useState } from "preact/hooks";
 import { changedMeanwhile } from "../core/action";
+import { ApiError } from "../core/api";
 import { asText, fromBase64, size } from "../core/bytes";
 import { type Entry, kvPath, putIf } from "../core/kv";
 import { usePolledPath } from "../core/live";
@@ -16,6 +17,8 @@ interface Version extends Entry {
 
 export function History({ route, name, now }: { route: Route; name: string; now: Entry | undefined }) {
   const live = usePolledPath<Version[]>(kvPath(name), { dc: route.datacenter, history: true }, 60_000, now?.ModifyIndex);
+  // The servers refuse the request if they keep no history.
+  const isOff = live.error instanceof ApiError && live.error.status === 400;
   const none = (
     <p class="dim">
       There are no past versions. Set <code>limits.kv_history_versions</code> on the servers to keep them.
@@ -27,7 +30,7 @@ export function History({ route, name, now }: { route: Route; name: string; now:
   };
   return (
     <Card title="Past versions">
-      <Await live={live} gone={none}>
+      <Await live={isOff ? { data: null } : live} gone={none}>
         {list}
       </Await>
     </Card>

@@ -1,6 +1,7 @@
 // Intentions between services.
 
 import { useState } from "preact/hooks";
+import { askFirst } from "../core/action";
 import { ApiError, segment } from "../core/api";
 import { identity, readSource, replaceSource, sourceOf } from "../core/intentions";
 import { mapped, onlyCurrent, useLive } from "../core/live";
@@ -146,8 +147,12 @@ function Form({ route, found, isNew }: { route: Route; found: Intention; isNew: 
     const padded = [value.Name, value.Peer, destination].find((name) => name !== name.trim());
     if (padded) throw new Error(`Remove the spaces around “${padded}”.`);
     if (!value.Action) requireComplete(value.Permissions);
-    const saved = await draft.save((merged, replaced) => replaceSource(dc, destination, isNew ? null : replaced, merged).then(() => merged));
-    if (saved) go(link(dc, ["intentions"]));
+    // A service can have such a name, but a list is more likely.
+    const list = [value.Name, destination].find((name) => /[\s,;]/.test(name) && (isNew || ![found.SourceName, found.DestinationName].includes(name)));
+    await askFirst("Save anyway", list && `“${list}” is saved as the name of one service. For several services, create an intention for each.`, async () => {
+      const saved = await draft.save((merged, replaced) => replaceSource(dc, destination, isNew ? null : replaced, merged).then(() => merged));
+      if (saved) go(link(dc, ["intentions"]));
+    });
   };
   return (
     <form onSubmit={(event) => event.preventDefault()}>

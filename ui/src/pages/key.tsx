@@ -163,15 +163,18 @@ function Edit({ route, entry, now, onDone }: { route: Route; entry: Entry; now: 
   const [theirs, setTheirs] = useState<Entry | null | undefined>();
   const mine = (): Entry => ({ ...base, Value: toBase64(fromText(text)), Flags: BigInt(flags) });
   const save = async () => {
+    const isOurs = (stored: Entry) => (stored.Value ?? "") === mine().Value && BigInt(stored.Flags) === BigInt(flags);
     if (!(await putIf(dc, entry.Key, fromText(text), BigInt(flags), base.ModifyIndex, base.ExpireTime))) {
-      setTheirs((await read(dc, entry.Key)) ?? null);
-      return;
+      const stored = await read(dc, entry.Key);
+      // An earlier write that timed out can have taken effect.
+      if (!stored || !isOurs(stored) || hasExpired(stored.ExpireTime, agentNow())) return setTheirs(stored ?? null);
+      notify("The key already has this value.");
+      return onDone();
     }
     const back = async () => {
       const stored = await read(dc, entry.Key);
-      const isOurs = stored && (stored.Value ?? "") === mine().Value && BigInt(stored.Flags) === BigInt(flags);
       const undo = (index: number) => (base.ModifyIndex === 0 ? removeIf(dc, entry.Key, index) : putIf(dc, entry.Key, fromBase64(base.Value), base.Flags, index, stored?.ExpireTime));
-      if (!isOurs || !(await undo(stored.ModifyIndex))) throw new ApiError(409, "The key was changed again in the meantime, so the change was not undone.");
+      if (!stored || !isOurs(stored) || !(await undo(stored.ModifyIndex))) throw new ApiError(409, "The key was changed again in the meantime, so the change was not undone.");
     };
     notifyWithUndo("Saved.", back, base.ModifyIndex === 0 ? "The key was deleted again." : "The previous value was restored.");
     onDone();

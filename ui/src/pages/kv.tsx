@@ -1,7 +1,7 @@
 // Folders in the KV store.
 
 import { useState } from "preact/hooks";
-import { followedBy, pendingAction } from "../core/action";
+import { askFirst, followedBy, pendingAction } from "../core/action";
 import { messageOf } from "../core/api";
 import { download } from "../core/bytes";
 import { stringify } from "../core/json";
@@ -113,9 +113,8 @@ function FolderActions({ route, prefix }: { route: Route; prefix: string }) {
   const exportAll = async () => {
     const { rows, isPartial } = await exportTree(dc, prefix);
     const run = async () => download(`${prefix.replaceAll("/", "-") || "keys"}.json`, new Blob([stringify(rows, 2)], { type: "application/json" }));
-    if (!isPartial) return run();
     const question = `${hiddenKeysIn(prefix)} The export has only the ${plural(rows.length, "key")} that you can read, so do not rely on it as a backup.`;
-    pendingAction.set({ verb: "Export anyway", plan: { question, run } });
+    await askFirst("Export anyway", isPartial && question, run);
   };
   const deletion = async () => followedBy(await planFolderDeletion(dc, prefix), () => go(link(dc, ["kv"])));
   return (
@@ -123,20 +122,23 @@ function FolderActions({ route, prefix }: { route: Route; prefix: string }) {
       <Link class="button primary" href={link(dc, ["kv"], { prefix, new: "" })}>
         Create
       </Link>
-      <Import dc={dc} />
+      <Import dc={dc} prefix={prefix} />
       <ActionButton run={exportAll}>Export</ActionButton>
       {prefix && <ConfirmButton verb="Delete folder" plan={deletion} />}
     </>
   );
 }
 
-function Import({ dc }: { dc: string }) {
+function Import({ dc, prefix }: { dc: string; prefix: string }) {
   const [progress, setProgress] = useState("");
   const start = async (file: File) => {
     setProgress("Reading…");
     try {
-      const plan = await planImport(dc, parseExport(await file.text()));
-      if (plan.names.length > 0) pendingAction.set({ verb: "Import", plan });
+      const entries = parseExport(await file.text());
+      const plan = await planImport(dc, entries);
+      const outside = entries.filter(({ key }) => !key.startsWith(prefix)).length;
+      if (outside > 0) plan.question += ` The file has full names, and ${outside} of them ${outside === 1 ? "is" : "are"} outside of ${prefix}.`;
+      if (plan.names.length > 0 || outside > 0) pendingAction.set({ verb: "Import", plan });
       else await carryOut(plan, setProgress);
     } catch (error) {
       notify(messageOf(error), true);

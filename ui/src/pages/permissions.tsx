@@ -19,8 +19,9 @@ const MANY = 12;
 /** A list of check boxes for selecting names. */
 export function Pick({ label, live, chosen, onChange }: PickProps) {
   const [words, setWords] = useState("");
-  // What is chosen stays visible while the other names are unknown.
-  const all = live.data ?? chosen;
+  // What is chosen stays visible while the other names are unknown, and after its deletion, so that it can be removed.
+  const unlisted = chosen.filter((item) => !live.data?.some(({ ID }) => ID === item.ID));
+  const all = [...(live.data ?? []), ...unlisted];
   const has = (item: AclLink) => chosen.some((c) => c.ID === item.ID);
   return (
     <fieldset class="field">
@@ -35,6 +36,7 @@ export function Pick({ label, live, chosen, onChange }: PickProps) {
             onChange={() => onChange(has(item) ? chosen.filter((c) => c.ID !== item.ID) : [...chosen, { ID: item.ID ?? "", Name: item.Name ?? "" }])}
           />
           {item.Name}
+          {live.data && unlisted.includes(item) && <span class="wrong">was deleted; clear it to save</span>}
         </label>
       ))}
     </fieldset>

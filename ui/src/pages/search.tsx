@@ -6,7 +6,7 @@ import { onlyCurrent, request, usePolled } from "../core/live";
 import { go, link } from "../core/router";
 import type { SearchMatch, SearchMatches, SearchResult } from "../core/schema";
 import { pause } from "../core/wait";
-import { isAnonymous } from "../core/settings";
+import { isAnonymous, settings } from "../core/settings";
 import { Icon, type Sign } from "../components/icons";
 import { Health } from "../components/status";
 import { serviceLink } from "./instances";
@@ -55,7 +55,7 @@ function useSearch(dc: string, text: string) {
 function whyEmpty(error: unknown): string {
   if (error instanceof ApiError && error.unsupported) return "The search needs newer servers. Finish their upgrade.";
   if (error !== undefined) return messageOf(error);
-  return isAnonymous() ? "Nothing found. Sign in to search with your permissions." : "No service, instance, node or key matches.";
+  return isAnonymous() ? "Nothing found. Sign in to search with your permissions." : `No service, instance, node or key matches.${settings.acls ? " The search covers only what your token can read." : ""}`;
 }
 
 /** `onOpen` is called after the user has chosen a result. */

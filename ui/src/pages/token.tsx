@@ -6,7 +6,7 @@ import { durationMistake } from "../core/input";
 import { useAclObject, useLive } from "../core/live";
 import { go, link, type Route } from "../core/router";
 import { when } from "../core/time";
-import { setToken } from "../core/token";
+import { setToken, token } from "../core/token";
 import type { Policy, Role, Token } from "../core/types";
 import { ObjectChanges } from "../components/changes";
 import { useDraft } from "../components/draft";
@@ -17,6 +17,8 @@ import { Explain } from "./explain";
 import { Identities, Pick } from "./permissions";
 
 const EMPTY: Token = { AccessorID: "", Description: "", Local: false };
+
+const OWN_DELETION = { question: "You are signed in with this token, and a token cannot delete itself. Sign in with another one first." };
 
 /** Returns the secret ID, or an empty text if the API hides it from a caller without `acl:write`. */
 const secretOf = ({ SecretID = "" }: Token) => (SecretID === "<hidden>" ? "" : SecretID);
@@ -111,7 +113,7 @@ function Known({ route, found, remove }: { route: Route; found: Token; remove: (
       )}
       <ConfirmButton
         verb="Delete"
-        plan={{
+        plan={secretOf(found) === token() && token() !== "" ? OWN_DELETION : {
           question: `All users of the token ${found.Description || found.AccessorID} immediately lose its permissions.`,
           run: async () => {
             await remove();
