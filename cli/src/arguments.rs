@@ -71,13 +71,23 @@ pub(crate) fn check(command: &Command, parsed: &Parsed) -> Result<()> {
     }
     let table = command.all_flags();
     for flag in &table {
-        check_repetitions(&table, *flag, parsed)?;
+        let Some(repetition) = repetition(&table, *flag, parsed) else { continue };
+        if !can_override(command, *flag) {
+            bail!("{repetition}; keep only one");
+        }
+        eprintln!("Warning: {repetition}; the last one applies");
     }
     output::format(parsed).map(drop)
 }
 
-/// Refuses a value that a later one would replace. The error has no values, which may be secrets.
-fn check_repetitions(table: &[Flag], flag: Flag, parsed: &Parsed) -> Result<()> {
+/// Returns whether a later value may replace an earlier one. Wrappers set defaults for the connection
+/// and the log that their callers override, as in `consul kv get -token=$READER "$@"`.
+fn can_override(command: &Command, flag: Flag) -> bool {
+    flag.name == "log-level" || command.flags.iter().all(|own| own.name != flag.name)
+}
+
+/// Describes a value that a later one would replace, without the values, which may be secrets.
+fn repetition(table: &[Flag], flag: Flag, parsed: &Parsed) -> Option<String> {
     let mut earlier = HashMap::new();
     for text in parsed.values(flag) {
         let (key, value) = match flag.takes {
@@ -85,14 +95,14 @@ fn check_repetitions(table: &[Flag], flag: Flag, parsed: &Parsed) -> Result<()> 
             ValueKind::Bool => (None, "false"),
             _ if !is_repeatable(table, flag) => (None, text),
             _ if MAPS.contains(&flag.name) => (text.split('=').next(), text),
-            _ => return Ok(()),
+            _ => return None,
         };
         if earlier.insert(key, value).is_some_and(|other| other != value) {
             let of_key = key.map(|key| format!(" for {key:?}")).unwrap_or_default();
-            bail!("-{flag} is set more than once{of_key}, with different values; keep only one");
+            return Some(format!("-{flag} is set more than once{of_key}, with different values"));
         }
     }
-    Ok(())
+    None
 }
 
 /// Returns whether a flag takes several values. `-append-NAME` works like `-NAME`.
@@ -132,7 +142,7 @@ mod tests {
             ("lock", "p -n=2 ls -n -- x", "n", "p ls -n -- x"),
             ("connect envoy", "-- -l debug", "", "-l debug"),
             ("acl policy create", "-description -h", "description", ""),
-            ("members", "-wan -wan=1 -token=t -token=t", "wan wan token token", ""),
+            ("members", "-wan -wan=1 -token=t -token=other", "wan wan token token", ""),
             ("services register", "-meta=a=1 -meta=b=2 -tag=a -tag=b", "meta meta tag tag", ""),
             (
                 "acl token update",
@@ -154,7 +164,7 @@ mod tests {
             ("kv put", "k --token=secret", "--token stands in the place of DATA"),
             ("kv put", "k -h", "-h stands in the place of DATA"),
             ("intention create", "web -dney", "not defined: -dney"),
-            ("members", "-token=secret -token=other", "-token is set more than once"),
+            ("kv put", "-acquire -session=secret -session=b k", "-session is set more than once"),
             ("members", "-wan -wan=false", "-wan is set more than once"),
             ("services register", "-meta=a=1 -meta=a=2", "more than once for \"a\""),
         ] {

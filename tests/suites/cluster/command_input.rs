@@ -167,12 +167,15 @@ fn no_command_drops_a_word() {
         if command.has("format") {
             let unknown = command.attempt("-format=xml", "");
             expect("starts with an unknown format", unknown.is_refused_with("format"));
+            let repeated = command.attempt("-format=json -format=xml", "");
+            expect("drops a repeated flag", repeated.is_refused_with("is set more than once"));
         }
         if !command.has("token") {
             continue;
         }
-        let repeated = command.attempt("-token=one -token=other", "");
-        expect("drops a repeated flag", repeated.is_refused_with("-token is set more than once"));
+        let overridden = command.attempt("-token=one -token=other", "");
+        let is_used = matches!(overridden, Attempt::Sent(head) if head.contains(": other"));
+        expect("drops the last -token", is_used);
         let datacenter = if command.has("datacenter") { "-datacenter=far" } else { "" };
         let head = match command.attempt(&format!("-token=early {datacenter}"), "") {
             Attempt::Sent(head) => head,

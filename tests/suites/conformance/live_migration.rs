@@ -398,10 +398,10 @@ fn move_back(ours: &Agent, consul: &Program, ca: &TestCa) {
     let _ = ours.output_of(&["snapshot", "save", &saved]);
     let to = format!("-to=1.{}", consul.version().1);
     let export = |flags: &[&str]| {
-        ours.command(&[&["migrate", "export", &to], flags, &[&saved, &exported]].concat())
+        ours.command(&[&["migrate", "export"], flags, &[&saved, &exported]].concat())
     };
-    assert!(String::from_utf8_lossy(&export(&[]).stderr).contains("the TTLs of keys"));
-    assert!(export(&["-partial"]).status.success());
+    assert!(String::from_utf8_lossy(&export(&[&to]).stderr).contains("the TTLs of keys"));
+    assert!(export(&["-partial", &to]).status.success());
 
     let l7 =
         json!({"Permissions": [{"Action": "deny", "HTTP": {"PathPrefix": "/admin"}}]}).to_string();
@@ -410,7 +410,8 @@ fn move_back(ours: &Agent, consul: &Program, ca: &TestCa) {
     std::fs::remove_file(&exported).unwrap();
     let _ = ours.output_of(&["snapshot", "save", &saved]);
     let refusal = export(&["-partial", "-to=1.8.7"]).stderr;
-    assert!(String::from_utf8_lossy(&refusal).contains("would not enforce the field Sources.Perm"));
+    let refusal = String::from_utf8_lossy(&refusal);
+    assert!(refusal.contains("would not enforce the field Sources.Perm"), "{refusal}");
     ours.request("DELETE", "/v1/connect/intentions/exact?source=b&destination=web", b"").unwrap();
 
     // With the name of the lock's node, it does not remove that node after the restore.
