@@ -216,7 +216,7 @@ pub static ROUTES: &[Route] = routes! {
         GET Servers [INSTANCES, "passing stream"] => health::service,
     }
     "/v1/health/connect/": DISCOVERY.suffix(Name) => {
-        GET Servers [INSTANCES, "passing"] => health::connect,
+        GET Servers [INSTANCES, "passing", "(connect)"] => health::connect,
     }
     "/v1/health/ingress/": DISCOVERY.suffix(Name) => {
         GET Servers [INSTANCES, "passing"] => health::ingress,
@@ -257,7 +257,7 @@ pub static ROUTES: &[Route] = routes! {
         GET Servers [INSTANCES] => catalog::service,
     }
     "/v1/catalog/connect/": DISCOVERY.suffix(Name) => {
-        GET Servers [INSTANCES] => catalog::connect,
+        GET Servers [INSTANCES, "(connect)"] => catalog::connect,
     }
     "/v1/catalog/gateway-services/": DISCOVERY.suffix(Name).counter("catalog_gateway_services") => {
         GET Servers [READ] => catalog::gateway_services,
