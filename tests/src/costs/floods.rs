@@ -101,7 +101,7 @@ pub fn unfinished_uploads(agent: &Agent) {
 pub fn idle_queries(agent: &Agent) {
     let reader = token(agent, "idle", r#"service "web" { policy = "read" }"#);
     let line = format!("POST /v1/discovery-chain/web?index=999999&token={reader}");
-    let body = json!({"x": "[".repeat(1000)}).to_string();
+    let body = json!({"OverrideProtocol": "[".repeat(1000)}).to_string();
     let waiting: Vec<_> =
         (0..60).map(|number| begin(agent, number, &line, (body.len(), body.as_bytes()))).collect();
     assert_one_is_refused_and_writes_work(agent, &waiting);
@@ -138,7 +138,7 @@ pub fn small_unfinished_uploads(agent: &Agent) {
 /// # Panics
 /// See [`idle_queries`].
 pub fn anonymous_unfinished_uploads(agent: &Agent) {
-    let line = format!("POST /v1/acl/login?{}", "a&".repeat(1000));
+    let line = format!("POST /v1/acl/login?{}", "_&".repeat(1000));
     let waiting: Vec<_> =
         (0..600).map(|number| begin(agent, number, &line, (64_000, b"["))).collect();
     assert_one_is_refused_and_writes_work(agent, &waiting);

@@ -460,8 +460,7 @@ fn text_of_others_forges_no_lines_and_values_stay_exact() {
     let entry = run("config read -kind service-defaults -name web");
     assert_eq!(serde_json::from_str::<Value>(&entry).expect("JSON")["Meta"]["a"], TEXT);
 
-    let redirect = json!({"Service": "a", "Namespace": "ignored"});
-    let entry = json!({"Kind": "service-resolver", "Name": TEXT, "Redirect": redirect});
+    let entry = json!({"Kind": "service-defaults", "Name": TEXT, "Expose": {"Checks": true}});
     agent.request("PUT", "/v1/config", entry.to_string().as_bytes()).expect("a response");
     let log = tests::eventually("the warning", std::time::Duration::from_secs(60), || {
         let log = agent.log();

@@ -61,6 +61,17 @@ fn write(agent: &Guarded, name: &str, value: &str) {
     });
 }
 
+/// Leaves out the parameters that an operation would refuse.
+fn supported_part(query: &str, operation: &Value) -> String {
+    let declared = operation["parameters"].as_array().map_or(&[][..], Vec::as_slice);
+    let is_declared = |pair: &&str| {
+        let name = pair.split('=').next().unwrap_or_default();
+        let reference = format!("#/components/parameters/{name}");
+        declared.iter().any(|it| it["name"] == name || it["$ref"] == reference)
+    };
+    Vec::from_iter(query.split('&').filter(is_declared)).join("&")
+}
+
 fn responses(agent: &Guarded, token: &str, queries: &[&str]) -> BTreeMap<String, String> {
     let description = agent.get("openapi.json");
     let routes = description["paths"]
@@ -68,10 +79,9 @@ fn responses(agent: &Guarded, token: &str, queries: &[&str]) -> BTreeMap<String,
         .expect("routes")
         .iter()
         .filter(|(_, it)| it["get"].is_object());
-    let routes =
-        routes.filter_map(|(path, _)| path.strip_prefix("/v1/")).filter(|it| !SKIPPED.contains(it));
+    let routes = routes.filter_map(|(path, it)| Some((path.strip_prefix("/v1/")?, &it["get"])));
     let mut found = BTreeMap::new();
-    for route in routes {
+    for (route, operation) in routes.filter(|(route, _)| !SKIPPED.contains(route)) {
         for name in ["hidden", "shown", ""] {
             let fill = |segment| match segment {
                 "{kind}" => "service-defaults",
@@ -80,7 +90,8 @@ fn responses(agent: &Guarded, token: &str, queries: &[&str]) -> BTreeMap<String,
                 _ => segment,
             };
             let path = route.split('/').map(fill).collect::<Vec<_>>().join("/");
-            for parameters in queries {
+            for query in queries {
+                let parameters = supported_part(query, operation);
                 found.entry(format!("{path}?{parameters}")).or_insert_with_key(|target| {
                     let mut response = agent.call("GET", target, token, &Value::Null);
                     // The cursor of the history repeats the index, which follows hidden writes too.
@@ -120,9 +131,8 @@ fn start(hidden: &str) -> (Guarded, String) {
 fn no_route_reveals_a_hidden_value() {
     let (agent, token) = start("hidden");
     let before = responses(&agent, &token, &PARAMETERS);
-    assert!(
-        before.values().filter(|it| it.starts_with("200") && it.contains("shown")).count() > 100
-    );
+    let shown = before.values().filter(|it| it.starts_with("200") && it.contains("shown")).count();
+    assert!(shown > 80, "only {shown} different requests show the object");
     write(&agent, "hidden", "critical");
     let after = responses(&agent, &token, &PARAMETERS);
     let changed: Vec<_> =
