@@ -303,9 +303,12 @@ pub fn refused_change(world: &World) {
     world.delete(&path);
     assert!(action(world, "evil", "stock").is_null());
 
-    let path = create(world, TEAM, "ServiceDefaults", "stock", "favoriteColor: blue");
+    let path = create(world, TEAM, "ServiceDefaults", "stock", "name: other");
     wait_synced(world, &path);
     world.wait_for(&path, "FieldsSupported", "IgnoredFields");
+    world.patch(&path, &json!({"spec": {"favoriteColor": "blue"}}));
+    let status = world.wait_for(&path, "Synced", "NotEnforced")["status"].to_string();
+    assert!(status.contains("favoriteColor"), "{status}");
     world.delete(&path);
 }
 
