@@ -175,7 +175,8 @@ fn a_gateway_trusts_the_configured_number_of_hops() {
     let edge = Edge::start("api", &[gateway(&[plain("a", "")]), to_api("all")]);
     let flags = ["--interface", "127.0.0.1", "--header", "x-forwarded-for: 240.0.0.2,240.0.0.1"];
     for (hops, client) in [
-        (Value::Null, "240.0.0.1"),
+        (Value::Null, "127.0.0.1"),
+        (json!(1), "240.0.0.1"),
         (json!(0), "127.0.0.1"),
         (json!(2), "240.0.0.2"),
         (json!("none"), "127.0.0.1"),
@@ -186,5 +187,12 @@ fn a_gateway_trusts_the_configured_number_of_hops() {
         edge.until(url, &flags, &format!("api {client} 200"));
         let forwarded = edge.get("http://x:8080/header/x-forwarded-for", &flags);
         assert_eq!(forwarded.contains("240.0.0."), client != "127.0.0.1", "{forwarded}");
+        for name in
+            ["x-forwarded-proto", "x-forwarded-host", "x-real-ip", "forwarded", "x-request-id"]
+        {
+            let url = format!("http://x:8080/header/{name}");
+            let found = edge.get(&url, &["--header", &format!("{name}: https")]);
+            assert_eq!(found == "api https 200", client != "127.0.0.1", "{name}: {found}");
+        }
     }
 }

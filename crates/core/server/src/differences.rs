@@ -13,7 +13,7 @@ use model::protection::{denying_field, entry_refusal, is_set, proxy_refusal, set
 use model::valid::shown;
 use model::{
     ConfigEntry, EntryKind, Intention, Json, NodeIdentity, ProxyMode, ProxySettings,
-    ServiceIdentity, TemplatedPolicy, WILDCARD, mesh_pod, reserved,
+    ServiceIdentity, ServiceKind, TemplatedPolicy, WILDCARD, mesh_pod, reserved,
 };
 use state::{Instance, View};
 
@@ -42,6 +42,7 @@ pub fn report(view: &View) -> Differences {
     report.check_precedence(view);
     report.check_mesh(view);
     report.check_transparent_proxies(view);
+    report.check_gateways(view);
     report.check_catalog(view);
     report.found
 }
@@ -261,6 +262,25 @@ impl Report {
         for addresses in view.virtual_ips().filter(|it| !it.manual.is_empty()) {
             let effect = "transparent proxies ignore the virtual addresses that were assigned to it; call it by its name in virtual.consul";
             self.add(&named("service", &addresses.service), effect);
+        }
+    }
+
+    /// Reports the gateways that replace the headers which Consul's gateways pass on.
+    fn check_gateways(&mut self, view: &View) {
+        const HOPS: &str = "envoy_gateway_trusted_hops";
+        if proxy_defaults(view).is_some_and(|it| !setting(&it.config, HOPS).is_null()) {
+            return;
+        }
+        let gateways = view.instances().map(|it| &it.service).filter(|it| {
+            (it.kind == ServiceKind::ApiGateway || it.kind == ServiceKind::IngressGateway)
+                && setting(&it.proxy.config, HOPS).is_null()
+        });
+        for name in BTreeSet::from_iter(gateways.map(|it| it.service.as_str())) {
+            let effect = format!(
+                "it replaces X-Forwarded-For and X-Forwarded-Proto; if it is behind load balancers, \
+                 set {HOPS} to their number in the Config of the gateway or of proxy-defaults"
+            );
+            self.add(&named("gateway", name), &effect);
         }
     }
 

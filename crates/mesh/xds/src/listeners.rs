@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::identity;
 
-use model::protection::setting;
 use model::{ExposedPath, Json};
 
 use crate::callers::{Callers, Entrance};
@@ -162,12 +161,23 @@ pub(crate) fn replacements(listener: &Json) -> impl DoubleEndedIterator<Item = J
     each_and_all.filter_map(without_tokens).chain(each.map(without_chains))
 }
 
+/// Headers in which a load balancer describes the original request. Envoy itself replaces
+/// `x-forwarded-proto`.
+const FORWARDING_HEADERS: [&str; 8] = [
+    "forwarded",
+    "x-forwarded-for",
+    "x-forwarded-host",
+    "x-forwarded-port",
+    "x-forwarded-prefix",
+    "x-forwarded-scheme",
+    "x-forwarded-ssl",
+    "x-real-ip",
+];
+
 /// Sets how far a gateway believes the headers that load balancers add. Callers can never control
 /// Envoy with its own headers.
 fn trust_load_balancers(snapshot: &Snapshot<'_>, manager: &mut Json) {
-    // The default is one load balancer, but an invalid value trusts none.
-    let is_unset = setting(&snapshot.settings.proxy.config, "envoy_gateway_trusted_hops").is_null();
-    let hops = snapshot.config.envoy_gateway_trusted_hops.unwrap_or(is_unset.into());
+    let hops = snapshot.config.envoy_gateway_trusted_hops.unwrap_or(0);
     manager["use_remote_address"] = true.into();
     manager["xff_num_trusted_hops"] = hops.into();
     manager["preserve_external_request_id"] = (hops > 0).into();
@@ -175,7 +185,7 @@ fn trust_load_balancers(snapshot: &Snapshot<'_>, manager: &mut Json) {
         // Envoy would append to the caller's addresses, and many services read the first one.
         let message =
             "envoy.extensions.http.early_header_mutation.header_mutation.v3.HeaderMutation";
-        let removal = json!({"mutations": [{"remove": "x-forwarded-for"}]});
+        let removal = json!({"mutations": FORWARDING_HEADERS.map(|name| json!({"remove": name}))});
         manager["early_header_mutation_extensions"] =
             vec![extension("untrusted_addresses", message, removal)].into();
     }

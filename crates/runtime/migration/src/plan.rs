@@ -269,6 +269,18 @@ mod tests {
     }
 
     #[test]
+    fn a_gateway_is_reported_until_its_load_balancers_are_set() {
+        let is_reported =
+            |plan: Plan| plan.warnings.concat().contains("\"edge\": it replaces X-For");
+        assert!(is_reported(findings(&[])));
+        let fields = serde_json::json!({"Config": {"envoy_gateway_trusted_hops": 0}});
+        let entry =
+            model::ConfigEntry::from_fields(model::EntryKind::ProxyDefaults, "global", &fields);
+        let put = state::PutConfigEntry { entry: entry.unwrap(), cas: None };
+        assert!(!is_reported(findings(&[state::Command::PutConfigEntry(put)])));
+    }
+
+    #[test]
     fn inherited_settings_are_only_reported_if_they_change() {
         use model::EntryKind::{ProxyDefaults, ServiceDefaults};
         use serde_json::json;
