@@ -4,13 +4,11 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
 use serde_json::{Value, json};
-use tests::jwt::Signer;
 use tests::proxies::{RunningEnvoy, register};
 use tests::{Agent, Program, eventually, http};
 
 use crate::gateway_isolation::{gateway, plain, route, to_api, until_rejection, with};
 use crate::gateways::{EDGE, Edge};
-use crate::settings::{admins, provider};
 use crate::{GRPC, TIMEOUT, entry, grpc, set_entry};
 
 const MEMORY: u64 = 96 << 20;
@@ -137,7 +135,7 @@ fn a_route_with_large_expressions_closes_only_itself() {
         (0..500).map(|at| format!("/large/{at}{letters}{long}")).collect(),
     );
     set_entry(&edge.agent, &large);
-    edge.until("http://x:8080/large/1", &[], "this route is too large 503");
+    edge.until(&format!("http://x:8080/large/1{letters}a"), &[], "this route is too large 503");
     until_rejection(&edge.agent, Some("memory for dc1.other.large,"));
     assert_eq!(edge.get("http://x:8080/", &[]), "api / 200");
     let routes = edge.agent.get_json(&format!("/v1/agent/connect/proxy/{EDGE}")).to_string();
@@ -175,20 +173,4 @@ fn an_outside_caller_creates_no_counters_for_the_methods_that_it_invents() {
     for admin in [19001, 19002] {
         assert_eq!((metrics(&edge, admin, "invented").1, count(admin, "success")), (0, 20));
     }
-}
-
-#[test]
-fn a_route_with_a_token_names_the_open_route_that_outranks_it() {
-    let agent = Agent::server(&Program::ours(), &[]);
-    let api = json!([{"Name": "api"}]);
-    let mut protected = route("protected", "/api", &api);
-    protected["Rules"][0]["Filters"] = json!({"JWT": admins("login")});
-    let elsewhere = with(route("elsewhere", "/api/x", &api), "Hostnames", json!(["a.test"]));
-    for entry in [provider("login", &Signer::new()), protected, to_api("all"), elsewhere] {
-        set_entry(&agent, &entry);
-    }
-    let status = || agent.get_json("/v1/config/http-route/protected")["Status"].to_string();
-    assert!(!status().contains("Outranked"), "{}", status());
-    set_entry(&agent, &route("public", "/api/public", &api));
-    assert!(status().contains(r#"Rules[0] of the route \"public\" needs no JWT"#), "{}", status());
 }

@@ -75,6 +75,13 @@ impl Rule {
             && self.header.is_none_or(|name| name == header)
     }
 
+    fn is_inside(&self, wide: &Self) -> bool {
+        self.path.2.starts_with(wide.path.2)
+            && (wide.path.0 != "exact" || self.path == wide.path)
+            && (wide.method.is_empty() || wide.method.eq_ignore_ascii_case(self.method))
+            && (wide.header.is_none() || wide.header == self.header)
+    }
+
     fn priority(&self) -> impl Ord + use<> {
         let path = (self.path.0 == "exact", self.path.2.len());
         (path, !self.method.is_empty(), self.header.is_some(), self.needs_token)
@@ -93,6 +100,8 @@ fn cases() -> Vec<Vec<Rule>> {
         ],
         vec![open(API), Rule { method: "post", ..protected(API) }],
         vec![open(EVERYTHING), protected(API)],
+        vec![open(API), protected(NO_PATH)],
+        vec![Rule { method: "POST", ..open(API) }, protected(NO_PATH)],
     ];
     let seed = std::env::var("PROPTEST_RNG_SEED").map_or(1, |seed| seed.parse().expect("a number"));
     let mut rng = StdRng::seed_from_u64(seed);
@@ -138,8 +147,13 @@ fn envoy_chooses_the_rule_that_the_model_chooses() {
             {
                 let matching =
                     rules.iter().enumerate().filter(|it| it.1.matches(method, path, header));
-                let wanted = match matching.min_by_key(|(_, rule)| Reverse(rule.priority())) {
-                    Some((at, rule)) => (if rule.needs_token { 403 } else { 200 }, Some(at)),
+                let is_checked = |chosen: &Rule| {
+                    let mut protected = matching.clone().filter(|(_, it)| it.needs_token);
+                    chosen.needs_token || protected.any(|(_, it)| !chosen.is_inside(it))
+                };
+                let wanted = match matching.clone().min_by_key(|(_, rule)| Reverse(rule.priority()))
+                {
+                    Some((at, rule)) => (if is_checked(rule) { 403 } else { 200 }, Some(at)),
                     None => (404, None),
                 };
                 let request = format!("{method} {path} HTTP/1.1\r\n{header}: 1");
@@ -154,4 +168,55 @@ fn envoy_chooses_the_rule_that_the_model_chooses() {
         }
     }
     assert!(wrong.is_empty(), "{} requests differ:\n{}", wrong.len(), wrong.join("\n"));
+}
+
+#[test]
+fn a_protection_covers_other_routes_and_narrower_hosts() {
+    let signer = Signer::new();
+    let token = format!("authorization: {}", bearer("login", &signer, &"admin".into()));
+    let route = |name, hosts: &[&str], matches: Value, needs_token: bool| {
+        let filters = json!({"JWT": needs_token.then(|| admins("login"))});
+        let rule = json!({"Matches": matches, "Filters": filters, "Services": [{"Name": "api"}]});
+        entry(
+            "http-route",
+            name,
+            json!({"Parents": [{"Name": EDGE}], "Hostnames": hosts, "Rules": [rule]}),
+        )
+    };
+    let path = |kind, value| json!({"Path": {"Match": kind, "Value": value}});
+    let debug = json!({"Query": [{"Match": "exact", "Name": "debug", "Value": "1"}]});
+    let listeners = json!([{"Name": "plain", "Port": 8080, "Protocol": "http"}]);
+    let edge = Edge::start(
+        "api",
+        &[
+            provider("login", &signer),
+            entry("api-gateway", EDGE, json!({"Listeners": listeners})),
+            route("admin", &[], json!([path("prefix", "/admin"), debug]), true),
+            route(
+                "pages",
+                &[],
+                json!([path("regex", "/[a-z]+/public"), path("exact", "/admin/login")]),
+                false,
+            ),
+            route("www", &["www.test"], json!([path("prefix", "/")]), false),
+            route("blog", &["blog.test"], json!([path("prefix", "/admin")]), false),
+        ],
+    );
+    edge.until("http://x:8080/admin", &["--header", &token], "api /admin 200");
+    let status = |url: &str, flags: &[&str]| {
+        let (host, path) = url.split_once('/').unwrap();
+        edge.get(&format!("http://{host}:8080/{path}"), flags)
+            .rsplit(' ')
+            .next()
+            .unwrap()
+            .to_owned()
+    };
+    for url in ["x/shop/public", "x/admin/login", "www.test/shop?debug=0", "blog.test/admin"] {
+        assert_eq!(status(url, &[]), "200", "{url}");
+    }
+    for url in
+        ["x/admin/public", "x/shop/public?a&debug=%31", "www.test/admin", "www.test//%61dmin"]
+    {
+        assert_eq!([status(url, &[]), status(url, &["--header", &token])], ["403", "200"], "{url}");
+    }
 }

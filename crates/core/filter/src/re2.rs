@@ -135,15 +135,40 @@ fn instructions(syntax: &Hir, times: u64) -> Option<u64> {
     }
 }
 
-/// Returns the directories with which all matches of an expression for paths start, even if it
-/// is invalid.
+/// Returns the text with which all matches of an expression for paths start, even if it is invalid.
 #[must_use]
-pub fn directory(pattern: &str) -> &str {
+pub fn literal_start(pattern: &str) -> &str {
     let pattern = pattern.strip_prefix('^').unwrap_or(pattern);
     let rest = pattern.trim_start_matches(|c: char| c.is_ascii_alphanumeric() || "/-_".contains(c));
-    let literal = &pattern[..pattern.len() - rest.len()];
-    // An operator may apply to the last character, and an alternative can start with anything.
-    literal.rsplit_once('/').filter(|_| !rest.contains('|')).map_or("", |(start, _)| start)
+    if has_outer_alternative(rest) {
+        return "";
+    }
+    // A repetition can remove the last character.
+    let optional = usize::from(rest.starts_with(['*', '?', '{']));
+    &pattern[..(pattern.len() - rest.len()).saturating_sub(optional)]
+}
+
+/// Returns whether a `|` may stand outside of all groups, so that a match can start with anything.
+fn has_outer_alternative(pattern: &str) -> bool {
+    let mut depth = 0;
+    let mut is_plain = true;
+    for character in pattern.chars() {
+        match character {
+            // After these, a parenthesis can be a literal.
+            '[' | '\\' => is_plain = false,
+            '(' if is_plain => depth += 1,
+            ')' => depth -= 1,
+            '|' if depth <= 0 => return true,
+            _ => {}
+        }
+    }
+    false
+}
+
+/// Returns the directories of the [`literal_start`].
+#[must_use]
+pub fn directory(pattern: &str) -> &str {
+    literal_start(pattern).rsplit_once('/').map_or("", |(start, _)| start)
 }
 
 /// Returns an estimate of the memory that Envoy needs for an expression, in bytes. It takes linear
@@ -262,6 +287,20 @@ mod tests {
             r"\400",
         ] {
             assert!(check(invalid).is_err(), "{invalid}");
+        }
+    }
+
+    #[test]
+    fn all_matches_have_the_literal_start() {
+        for (pattern, start) in [
+            ("^/admin(", "/admin"),
+            ("/admins?/x", "/admin"),
+            ("/admin/(a|b)", "/admin/"),
+            ("/admin/(a)|/b", ""),
+            (r"/admin/\(|/b", ""),
+            ("/admin/[(]|/b", ""),
+        ] {
+            assert_eq!(literal_start(pattern), start, "{pattern}");
         }
     }
 

@@ -3,7 +3,7 @@
 
 use std::cmp::Reverse;
 
-use super::{HttpRoute, HttpRule, JwtRequirement, PathComparison, PathCondition, RuleMatch};
+use super::{HttpRule, JwtRequirement, PathComparison, PathCondition, RuleMatch};
 
 /// Ends of regular expressions that stand for the rest of a path.
 const ANY_REST: [&str; 8] = [".*", ".+", ".*?", ".+?", "(.*)", "(.+)", "(/.*)?", "(/|$)(.*)"];
@@ -90,56 +90,13 @@ fn path_length(PathCondition { comparison, value, whole_segments }: &PathConditi
     path.len().max(1)
 }
 
-fn plain_prefix(pattern: &str) -> Option<&str> {
+/// Returns the prefix that an expression such as `/api/.*` stands for.
+#[must_use]
+pub fn plain_prefix(pattern: &str) -> Option<&str> {
     let pattern = pattern.trim_start_matches('^').trim_end_matches('$');
     let end = pattern.find(|it: char| !it.is_ascii_alphanumeric() && !"/-_".contains(it))?;
     let (prefix, rest) = pattern.split_at(end);
     ANY_REST.contains(&rest).then_some(prefix)
-}
-
-/// An open rule that gets some of the requests that match a rule with a token.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Bypass {
-    /// Position of the open rule in its route.
-    pub open: usize,
-    /// Position of the rule with the token in its route.
-    pub protected: usize,
-}
-
-/// Comparisons of matches in one search for a [`Bypass`].
-pub const BYPASS_STEPS_MAX: usize = 500_000;
-
-/// Returns the first rule of `other` without a token that outranks a rule of `route` with one, if
-/// both can match the same request. `spend` is called with the bytes of each comparison, and ends
-/// the search by returning false.
-pub fn bypass(
-    route: &HttpRoute,
-    other: &HttpRoute,
-    mut spend: impl FnMut(usize) -> bool,
-) -> Option<Bypass> {
-    let everything = [RuleMatch::default()];
-    let matches = |rule| matches_of(rule, &everything);
-    for (protected, rule) in route.rules.iter().enumerate().filter(|(_, it)| it.needs_token()) {
-        for own in matches(rule) {
-            for (open, rule) in other.rules.iter().enumerate() {
-                spend(rule.services.len()).then_some(())?;
-                for rival in if rule.needs_token() { &[] } else { matches(rule) } {
-                    spend(own.path.value.len() + rival.path.value.len()).then_some(())?;
-                    let mut ranks =
-                        [Rank::new(own, Restriction::OfRule), Rank::new(rival, Restriction::Open)];
-                    sort(&mut ranks, |it| *it);
-                    if ranks[0].restriction == Restriction::Open && may_overlap(own, rival) {
-                        return Some(Bypass { open, protected });
-                    }
-                }
-            }
-        }
-    }
-    None
-}
-
-fn matches_of<'r>(rule: &'r HttpRule, otherwise: &'r [RuleMatch]) -> &'r [RuleMatch] {
-    if rule.matches.is_empty() { otherwise } else { &rule.matches[..] }
 }
 
 impl HttpRule {
@@ -147,37 +104,6 @@ impl HttpRule {
     #[must_use]
     pub fn needs_token(&self) -> bool {
         self.request_filters().any(|it| JwtRequirement::given(it.jwt.as_ref()).is_some())
-    }
-}
-
-/// Returns false if the methods or the starts of the paths exclude each other.
-fn may_overlap(one: &RuleMatch, other: &RuleMatch) -> bool {
-    let includes = |wide: &PathCondition, narrow: &PathCondition| {
-        literal_start(narrow).strip_prefix(literal_start(wide)).is_some_and(|rest| {
-            let ends_segment = rest.starts_with('/') || wide.value.ends_with('/');
-            rest.is_empty()
-                || wide.comparison != PathComparison::Exact
-                    && (!wide.whole_segments || ends_segment)
-        })
-    };
-    let (a, b) = (&one.method, &other.method);
-    (a.is_empty() || b.is_empty() || a.eq_ignore_ascii_case(b))
-        && (includes(&one.path, &other.path) || includes(&other.path, &one.path))
-}
-
-/// Returns a text with which all matching paths start.
-fn literal_start(path: &PathCondition) -> &str {
-    match path.comparison {
-        PathComparison::Exact | PathComparison::Prefix => &path.value,
-        PathComparison::Regex if !path.value.contains('|') => {
-            let pattern = path.value.trim_start_matches('^');
-            let rest = pattern
-                .trim_start_matches(|it: char| it.is_ascii_alphanumeric() || "/-_".contains(it));
-            // A repetition can remove the last character.
-            let optional = usize::from(rest.starts_with(['*', '?', '{']));
-            &pattern[..(pattern.len() - rest.len()).saturating_sub(optional)]
-        }
-        PathComparison::Regex | PathComparison::Unset => "",
     }
 }
 
@@ -202,29 +128,5 @@ mod tests {
         ranks.reverse();
         sort(&mut ranks, |rank| *rank);
         assert_eq!(ranks, expected);
-    }
-
-    #[test]
-    fn an_open_rule_that_takes_requests_from_a_protected_one_is_found() {
-        use serde_json::json;
-        let path = |kind: &str, value: &str| json!({"Path": {"Match": kind, "Value": value}});
-        let post = json!({"Method": "POST"});
-        for (protected, open, is_found) in [
-            (path("regex", "/api/.*"), path("prefix", "/api/public"), true),
-            (path("prefix", "/api"), path("regex", "/[a-z]+/public"), true),
-            (post.clone(), path("prefix", "/shop"), true),
-            (path("prefix", "/api"), path("exact", "/api/login"), true),
-            (path("prefix", "/api"), path("prefix", "/"), false),
-            (path("prefix", "/api"), path("prefix", "/api"), false),
-            (path("regex", "/api/.*"), path("prefix", "/static/images"), false),
-            (path("regex", ".*/admin"), path("prefix", "/api/customers"), false),
-            (post, json!({"Method": "GET", "Path": {"Match": "exact", "Value": "/a"}}), false),
-        ] {
-            let token = json!({"JWT": {"Providers": [{"Name": "login"}]}});
-            let rules = json!([{"Matches": [open]}, {"Matches": [protected], "Filters": token}]);
-            let route = crate::protection::decode(&json!({"Rules": rules})).unwrap();
-            let expected = is_found.then_some(Bypass { open: 0, protected: 1 });
-            assert_eq!(bypass(&route, &route, |_| true), expected, "{rules}");
-        }
     }
 }

@@ -6,10 +6,8 @@ use super::{
     Extension, ExtensionKind, invalid_resource, is_resource, is_set, misrouted, refusal,
     unsupported,
 };
-use crate::entry::precedence::{BYPASS_STEPS_MAX, Bypass, bypass};
 use crate::entry::{
-    EntryBody, GatewayTls, HttpRoute, IngressListener, InstanceLimits, LimitMode, Mesh,
-    ServiceDefaults,
+    EntryBody, GatewayTls, IngressListener, InstanceLimits, LimitMode, Mesh, ServiceDefaults,
 };
 use crate::valid::shown;
 use crate::{ConfigEntry, DEFAULT_NAMESPACE, EntryKind, ExposedPath, Json, is_default};
@@ -180,19 +178,8 @@ pub fn entry_warning(entry: &ConfigEntry) -> Option<String> {
         let remedy = "use a Port, and hosts that differ in more than dots and dashes";
         format!("the Destination {:?} without effect: {remedy}", shown(address))
     });
-    let mut steps = 0;
-    let spend = |bytes: usize| {
-        steps += 1 + bytes / 256;
-        steps < BYPASS_STEPS_MAX
-    };
-    let open = entry.get::<HttpRoute>().and_then(|route| bypass(route, route, spend));
-    let open = open.map(|Bypass { open, protected }| {
-        format!(
-            "Rules[{open}], which needs no JWT and outranks Rules[{protected}]: requests that match both do not need the JWT of Rules[{protected}]"
-        )
-    });
     let all: Vec<String> =
-        extension.into_iter().chain(denying).chain(unserved).chain(open).chain(ignored).collect();
+        extension.into_iter().chain(denying).chain(unserved).chain(ignored).collect();
     (!all.is_empty()).then(|| format!("the config entry {kind}/{name} has {}", all.join("; and ")))
 }
 

@@ -39,18 +39,23 @@ pub(super) fn translate(source: &Match) -> Result<RuleMatch, String> {
 }
 
 /// Returns the requests that an invalid condition can mean, so that they get no more general rule:
-/// all paths in the directory of an invalid expression, and all values of a header or parameter
-/// with one. Returns `None` for a path without a directory, which would take all requests from
-/// other routes.
-pub(super) fn widened(source: &Match) -> Option<RuleMatch> {
+/// all paths that start like an invalid expression, and all values of a header or parameter with
+/// one. Returns `None` for a path that can start with anything, which would take all requests from
+/// other routes, unless the rule has a filter that may protect them.
+pub(super) fn widened(source: &Match, is_protected: bool) -> Option<RuleMatch> {
     let is_invalid = |it: &ValueMatch| header(it).is_err();
     let mut valid = source.clone();
     valid.headers.retain(|it| !is_invalid(it));
     valid.query_params.retain(|it| !is_invalid(it));
     let path = source.path.value.as_deref().unwrap_or_default();
     if source.path.kind == PathMatchKind::RegularExpression && check_value(path, true).is_err() {
-        valid.path.kind = PathMatchKind::PathPrefix;
-        valid.path.value = Some(filter::re2::directory(path).to_owned());
+        let start = filter::re2::literal_start(path);
+        if start.len() <= 1 && !is_protected {
+            return None;
+        }
+        // Expressions are ranked by their length, so a protected one keeps its own.
+        let repetitions = if is_protected { (path.len() - start.len()).div_ceil(2) } else { 1 };
+        valid.path.value = Some(format!("{start}{}", ".*".repeat(repetitions.max(1))));
     }
     let mut found = translate(&valid).ok().filter(|it| {
         it.path.value.starts_with('/') || it.path.comparison == PathComparison::Regex

@@ -70,8 +70,9 @@ impl<'r, 'a> RuleBuilder<'r, 'a> {
         let sources = &self.route.spec.rules;
         let mut rules = Vec::new();
         for (position, source) in sources.iter().enumerate() {
-            let (matches, validity) = conditions(source);
-            let action = validity.and(self.action(source)).unwrap_or_else(|problem| {
+            let action = self.action(source);
+            let (matches, validity) = conditions(source, action.is_err());
+            let action = validity.and(action).unwrap_or_else(|problem| {
                 let name = source.name.clone().unwrap_or_else(|| format!("rules[{position}]"));
                 // The API prescribes the first two words.
                 let message = format!("Dropped Rule {name}: {}", problem.message);
@@ -119,14 +120,15 @@ impl<'r, 'a> RuleBuilder<'r, 'a> {
 }
 
 /// Returns the conditions of a rule, and the problem of an invalid one.
-fn conditions(rule: &Rule) -> (Vec<RuleMatch>, Result<(), Problem>) {
+fn conditions(rule: &Rule, is_protected: bool) -> (Vec<RuleMatch>, Result<(), Problem>) {
     let everything = rule.matches.is_empty().then(|| Parsed(Ok(Match::default())));
     let (mut valid, mut validity) = (Vec::new(), Ok(()));
     for Parsed(source) in rule.matches.iter().chain(&everything) {
         match source.as_ref().map_err(String::clone).and_then(matches::translate) {
             Ok(condition) => valid.push(condition),
             Err(cause) => {
-                valid.extend(source.as_ref().ok().and_then(matches::widened));
+                valid
+                    .extend(source.as_ref().ok().and_then(|it| matches::widened(it, is_protected)));
                 validity = Err(Reason::UnsupportedValue.because(cause));
             }
         }

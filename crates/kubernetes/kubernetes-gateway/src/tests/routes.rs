@@ -98,9 +98,15 @@ fn an_invalid_expression_closes_only_the_requests_that_it_can_mean() {
     };
     assert_eq!(closed("path: {type: RegularExpression, value: '/[[:ALPHA:]]+'}"), None);
     let found = closed("path: {type: RegularExpression, value: '/admin/[[:ALPHA:]]+'}").unwrap();
-    assert_eq!((found.path.comparison, &*found.path.value), (PathComparison::Prefix, "/admin"));
+    assert_eq!((found.path.comparison, &*found.path.value), (PathComparison::Regex, "/admin/.*"));
+    let found = closed("path: {type: RegularExpression, value: '/admin(?!/help|/x)'}").unwrap();
+    assert_eq!(found.path.value, "/admin.*");
     let found = closed("headers: [{type: RegularExpression, name: a, value: '('}]").unwrap();
     assert_eq!(found.headers[0].comparison, model::entry::HeaderComparison::Present);
+    let token = "{type: ExtensionRef, extensionRef: {kind: RouteAuthFilter, name: jwt}}";
+    let path = "{type: RegularExpression, value: '.*/(?!ok).*'}";
+    let rules = world.rules(&format!("[{{matches: [{{path: {path}}}], filters: [{token}]}}]"));
+    assert_eq!(rules[0].matches[0].path.value, ".*".repeat(6));
 }
 
 #[test]

@@ -6,7 +6,7 @@ use model::entry::{
     ApiGateway, ApiListener, HttpRule, JwtRequirement, ListenerPolicy, RequestFilters, ServiceTls,
 };
 
-use crate::envoy::{all_of, any};
+use crate::envoy::{all_of, any, with};
 use crate::jwt;
 
 /// Name of the filter that checks the tokens which a route requires.
@@ -44,6 +44,12 @@ impl<'e> Access<'e> {
         let access = Self { tokens, refused: conflict.or(unsupported), restriction };
         (!has_conflict || restriction != Restriction::Open).then_some(access)
     }
+
+    /// Returns the condition of an access rule for its tokens; `None` if it needs none.
+    pub(super) fn permission(&self) -> Option<Json> {
+        let all = Vec::from_iter(self.tokens.iter().filter_map(|it| jwt::permission(it)));
+        (!all.is_empty()).then(|| all_of(all))
+    }
 }
 
 fn token_of(policy: Option<&ListenerPolicy>) -> Option<&JwtRequirement> {
@@ -65,14 +71,20 @@ fn required_tokens<'e>(listener: &'e ApiListener, rule: &'e HttpRule) -> Vec<&'e
     of_services.chain([own, token_of(listener.enforced.as_ref())]).flatten().collect()
 }
 
-/// Returns the settings of a route for the filter that checks tokens; `None` if it needs none.
-pub(super) fn claims(tokens: &[&JwtRequirement]) -> Option<Json> {
-    let conditions: Vec<Json> =
-        tokens.iter().filter_map(|requirement| jwt::permission(requirement)).collect();
-    let policy = (!conditions.is_empty())
-        .then(|| json!({"permissions": [all_of(conditions)], "principals": [{"any": true}]}))?;
-    let rules = json!({"rbac": {"rules": {"action": "ALLOW", "policies": {"jwt": policy}}}});
-    Some(any("envoy.extensions.filters.http.rbac.v3.RBACPerRoute", rules))
+/// Adds conditions that all requests of a route must meet.
+pub(super) fn require(route: &mut Json, conditions: impl IntoIterator<Item = Json>) {
+    let mut conditions = Vec::from_iter(conditions);
+    if conditions.is_empty() {
+        return;
+    }
+    let settings = &mut route["typed_per_filter_config"][CLAIMS_FILTER];
+    conditions
+        .extend(settings.pointer_mut("/rbac/rules/policies/jwt/permissions/0").map(Json::take));
+    let policy =
+        with(json!({"principals": [{"any": true}]}), "permissions", vec![all_of(conditions)]);
+    let rules = json!({"rbac": {"rules": {"action": "ALLOW"}}});
+    *settings = any("envoy.extensions.filters.http.rbac.v3.RBACPerRoute", rules);
+    settings["rbac"]["rules"]["policies"]["jwt"] = policy;
 }
 
 /// Returns why requests are refused: they would need a check that is not done.

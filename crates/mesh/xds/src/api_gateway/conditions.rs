@@ -100,6 +100,14 @@ fn query_match(QueryCondition { comparison, name, value }: QueryCondition) -> Qu
 /// Returns the route that keeps other spellings of a protected request away from more general
 /// routes.
 pub(super) fn other_spellings(http: &HttpMatch) -> Option<Json> {
+    let others = in_any_spelling(http);
+    (!others.path_regex.is_empty() || others.header != http.header)
+        .then(|| routes::ambiguous(routes::matcher(&others)))
+}
+
+/// Returns the condition for all requests that a service may take for one that meets a condition.
+/// It only has an expression for the path, and headers.
+pub(super) fn in_any_spelling(http: &HttpMatch) -> HttpMatch {
     let path = PathRule::of(http);
     let path_regex = match (path, path.other_spellings()) {
         (PathRule::Pattern(own), Some(others)) => format!("(?:{own})|{others}"),
@@ -116,9 +124,7 @@ pub(super) fn other_spellings(http: &HttpMatch) -> Option<Json> {
         ..HeaderMatch::default()
     });
     let header = http.header.iter().map(repeated_header).chain(of_query).chain(of_method).collect();
-    let others = HttpMatch { path_regex, header, ..HttpMatch::default() };
-    (!others.path_regex.is_empty() || others.header != http.header)
-        .then(|| routes::ambiguous(routes::matcher(&others)))
+    HttpMatch { path_regex, header, ..HttpMatch::default() }
 }
 
 /// Returns the condition that also matches one of several values, which Envoy joins with commas,

@@ -4,6 +4,7 @@
 //! `hosts` divides the host names between listeners. `connections` serves TCP and TLS listeners.
 //! `requests` collects the rules for the `virtual_hosts`: `access` has the requirements of a rule,
 //! and `rules` turns it into routes of Envoy with `conditions`, `actions` and `cors`.
+//! `protections` extends the requirements of a rule to the rules that take its requests.
 
 mod access;
 mod actions;
@@ -12,6 +13,7 @@ mod conditions;
 mod connections;
 mod cors;
 mod hosts;
+mod protections;
 mod requests;
 mod rules;
 mod teams;

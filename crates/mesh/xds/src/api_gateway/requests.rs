@@ -29,8 +29,11 @@ impl Binding {
     fn new(hosts: BTreeSet<String>, rules: &[Rule]) -> Self {
         let of_host = |host: String| {
             meter::charge(text_bytes(&host));
-            let copy =
-                |Rule { rank, route }: &Rule| Rule { rank: *rank, route: meter::copy(route) };
+            let copy = |it: &Rule| Rule {
+                route: meter::copy(&it.route),
+                origin: it.origin.clone(),
+                ..*it
+            };
             (host, rules.iter().map(copy).collect())
         };
         Self { hosts: hosts.into_iter().map(of_host).collect(), has_priority: false }
@@ -38,12 +41,15 @@ impl Binding {
 
     /// Refuses all requests for the hosts of a route.
     fn closed(hosts: BTreeSet<String>) -> Self {
-        Self::new(hosts, &[Rule { rank: Rank::FIRST, route: gateway::closed_route() }])
+        Self::new(
+            hosts,
+            &[Rule { rank: Rank::FIRST, route: gateway::closed_route(), origin: None }],
+        )
     }
 
     fn bytes(&self) -> usize {
         let of_host = |(host, rules): &(String, Vec<Rule>)| {
-            HOST_BYTES + host.len() + rules.iter().map(|it| meter::size(&it.route)).sum::<usize>()
+            HOST_BYTES + host.len() + rules.iter().map(Rule::bytes).sum::<usize>()
         };
         self.hosts.iter().map(of_host).sum()
     }

@@ -1,12 +1,15 @@
 //! Translation of one rule of an `http-route` into routes of Envoy.
 
+use std::rc::Rc;
+
 use model::Json;
 use model::entry::precedence::{Rank, Restriction};
 use model::entry::{ApiListener, HttpRule, RuleMatch};
 
-use super::access::{Access, CLAIMS_FILTER, claims};
+use super::access::{Access, require};
 use super::actions::Action;
 use super::conditions::{Condition, conditions, is_valid, other_spellings};
+use super::protections::{Origin, Protection};
 use super::{backends, cors};
 use crate::snapshot::Snapshot;
 use crate::{meter, routes};
@@ -15,6 +18,15 @@ use crate::{meter, routes};
 pub(super) struct Rule {
     pub rank: Rank,
     pub route: Json,
+    /// `None` for a route that only keeps requests away from other routes.
+    pub origin: Option<Rc<Origin>>,
+}
+
+impl Rule {
+    /// Returns its memory, in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        meter::size(&self.route) + self.origin.as_deref().map_or(0, Origin::bytes)
+    }
 }
 
 /// Returns the routes of a rule: the routes of each of its services, for each way to match it.
@@ -24,11 +36,14 @@ pub(super) fn envoy_routes(
     rule: &HttpRule,
     access: &Access<'_>,
 ) -> Vec<Rule> {
-    let claims = claims(&access.tokens);
+    let tokens = access.permission();
     let actions = actions(rule);
     let everything = [RuleMatch::default()];
     let mut all = Vec::new();
-    for given in if rule.matches.is_empty() { &everything[..] } else { &rule.matches[..] } {
+    let matches = if rule.matches.is_empty() { &everything[..] } else { &rule.matches[..] };
+    let protection = Protection::new(matches, access);
+    for given in matches {
+        let origin = Rc::new(Origin { given: given.clone(), protection: protection.clone() });
         let rank = Rank::new(given, access.restriction);
         let refused = access.refused.or((!is_valid(given)).then_some((503, routes::INVALID)));
         for (action, bound) in &actions {
@@ -42,19 +57,18 @@ pub(super) fn envoy_routes(
                     if let Some(bound) = bound {
                         route["match"]["runtime_fraction"] = backends::fraction(*bound);
                     }
-                    for (filter, settings) in [(CLAIMS_FILTER, &claims), (cors::FILTER, &cors)] {
-                        if let Some(settings) = settings {
-                            route["typed_per_filter_config"][filter] = meter::copy(settings);
-                        }
+                    require(&mut route, tokens.as_ref().map(meter::copy));
+                    if let Some(settings) = &cors {
+                        route["typed_per_filter_config"][cors::FILTER] = meter::copy(settings);
                     }
-                    all.push(Rule { rank, route });
+                    all.push(Rule { rank, route, origin: Some(Rc::clone(&origin)) });
                 }
             }
         }
         if access.restriction != Restriction::Open {
             let rank = Rank::new(given, Restriction::OtherSpellings);
             for Condition { http, .. } in conditions(given, "") {
-                all.extend(other_spellings(&http).map(|route| Rule { rank, route }));
+                all.extend(other_spellings(&http).map(|route| Rule { rank, route, origin: None }));
             }
         }
     }

@@ -11,6 +11,7 @@ use model::entry::precedence::{self, Rank, Restriction};
 use model::entry::{HttpMatch, RuleMatch};
 
 use super::hosts::{ANY_HOST, ReservedHosts};
+use super::protections::Protections;
 use super::requests::Binding;
 use super::rules::Rule;
 use crate::envoy::with;
@@ -23,7 +24,7 @@ const MISDIRECTED: &str = "this host needs a TLS connection with its own server 
 #[derive(Default)]
 struct Host {
     rules: Vec<Rule>,
-    /// Memory of the rules.
+    /// Memory of the routes.
     bytes: usize,
     /// True if one of its routes has no `Priority`. Such a host neither gets nor gives copies.
     is_separate: bool,
@@ -42,25 +43,33 @@ impl<'h> HostTable<'h> {
         for binding in bindings {
             for (name, rules) in binding.hosts {
                 let host = hosts.entry(name).or_default();
-                host.bytes += rules.iter().map(|it| meter::size(&it.route)).sum::<usize>();
                 host.rules.extend(rules);
                 host.is_separate |= !binding.has_priority;
             }
         }
-        for host in hosts.values_mut() {
+        let mut protections = BTreeMap::new();
+        for (name, host) in &mut hosts {
             precedence::sort(&mut host.rules, |rule| rule.rank);
+            let outranked: &mut Protections = protections.entry(name.clone()).or_default();
+            for rule in host.rules.iter_mut().rev() {
+                outranked.extend_to(rule);
+                outranked.add(rule);
+            }
+        }
+        for (name, host) in &mut hosts {
+            for wider in wider_hosts(name, &reserved).iter().filter_map(|it| protections.get(it)) {
+                host.rules.iter_mut().for_each(|rule| wider.extend_to(rule));
+            }
+            host.bytes = host.rules.iter().map(|it| meter::size(&it.route)).sum();
         }
         Self { hosts, reserved }
     }
 
     /// Returns the wildcards that get the unmatched requests of a host, the most specific first.
-    /// They end at the name of its listener, because a wider listener has other requirements.
     fn fallbacks(&self, name: &str) -> Vec<&Host> {
         let catch_all = Rank::new(&RuleMatch::default(), Restriction::Open);
-        let wildcards = name.match_indices('.').map(|(at, _)| format!("*{}", &name[at..]));
-        let wider = wildcards.chain([ANY_HOST.to_owned()]).filter(|it| it != name);
         let mut found = Vec::new();
-        for candidate in std::iter::once(name.to_owned()).chain(wider) {
+        for candidate in std::iter::once(name.to_owned()).chain(wider_hosts(name, &self.reserved)) {
             let Some(host) = self.hosts.get(&candidate) else { continue };
             if host.is_separate {
                 break;
@@ -68,9 +77,7 @@ impl<'h> HostTable<'h> {
             if candidate != name {
                 found.push(host);
             }
-            if self.reserved.own.contains(&candidate)
-                || host.rules.last().is_some_and(|it| it.rank == catch_all)
-            {
+            if host.rules.last().is_some_and(|it| it.rank == catch_all) {
                 break;
             }
         }
@@ -93,6 +100,20 @@ impl<'h> HostTable<'h> {
         });
         self.hosts.into_iter().map(virtual_host).chain(others).collect()
     }
+}
+
+/// Returns the wildcards that include a host, the most specific first. They end at the name of its
+/// listener, because a wider listener has other requirements.
+fn wider_hosts(name: &str, reserved: &ReservedHosts<'_>) -> Vec<String> {
+    let wildcards = name.match_indices('.').map(|(at, _)| format!("*{}", &name[at..]));
+    let mut found: Vec<String> = Vec::new();
+    for wider in wildcards.chain([ANY_HOST.to_owned()]).filter(|it| it != name) {
+        if reserved.own.contains(found.last().map_or(name, String::as_str)) {
+            break;
+        }
+        found.push(wider);
+    }
+    found
 }
 
 /// Returns the virtual hosts of each table. A host whose copies need too much memory is reported,

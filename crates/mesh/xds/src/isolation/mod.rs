@@ -29,7 +29,7 @@ enum Form {
     Open,
     /// It refuses exactly its requests.
     Closed,
-    /// It refuses the directories of its expressions, and any value of their headers and
+    /// It refuses the literal starts of its expressions, and any value of their headers and
     /// parameters.
     WithoutExpressions,
     /// It refuses all requests for its paths.
@@ -51,9 +51,13 @@ fn is_one_part(host: &Json) -> bool {
 
 /// Gives some parts of a table another form than [`Form::Open`], with `cause` as the response.
 fn close(table: &mut Json, forms: &BTreeMap<String, Form>, cause: &str) {
-    let needs_token = |it: &Json| !it["typed_per_filter_config"][CLAIMS_FILTER].is_null();
+    // Status 501 stands for a check that the gateway cannot make.
+    let is_protected = |it: &Json| {
+        !it["typed_per_filter_config"][CLAIMS_FILTER].is_null()
+            || it["direct_response"]["status"] == 501
+    };
     let protected: HashSet<String> =
-        pieces(table).filter(|(_, it)| needs_token(it)).map(|(name, _)| name.to_owned()).collect();
+        pieces(table).filter(|(_, it)| is_protected(it)).map(|(name, _)| name.to_owned()).collect();
     let refusal = |condition: Json| {
         let response = serde_json::json!({"status": 503, "body": {"inline_string": cause}});
         serde_json::json!({"match": condition, "direct_response": response})
@@ -90,8 +94,8 @@ fn everything() -> Json {
 }
 
 /// Returns the condition of a route in a closed form; `None` if the route is left out. An
-/// expression without a directory could take all requests from the other owners, which only a token
-/// justifies.
+/// expression without a literal start could take all requests from the other owners, which only a
+/// protection justifies.
 fn widened(mut condition: Json, form: Form, is_protected: bool) -> Option<Json> {
     condition.as_object_mut()?.remove("runtime_fraction");
     if form == Form::Closed {
@@ -116,8 +120,8 @@ fn widened(mut condition: Json, form: Form, is_protected: bool) -> Option<Json> 
         }
     }
     if let Some(expression) = condition.as_object_mut()?.remove("safe_regex") {
-        let directory = filter::re2::directory(text(&expression, "regex"));
-        condition["prefix"] = format!("{}/", Some(directory).filter(|it| !it.is_empty())?).into();
+        let start = filter::re2::literal_start(text(&expression, "regex"));
+        condition["prefix"] = Some(start).filter(|it| it.len() > 1)?.into();
     }
     Some(condition)
 }

@@ -79,8 +79,9 @@ fn a_rejected_condition_closes_what_is_known_of_its_requests() {
     let of_header = |matcher: Json| json!({"prefix": "/", "headers": [matcher]});
     let present = of_header(json!({"name": "x", "present_match": true}));
     for (given, expected) in [
-        (expression("/admin/bad+"), Some(json!({"prefix": "/admin/"}))),
-        (expression("/bad+"), None),
+        (expression("/admin/bad+"), Some(json!({"prefix": "/admin/bad"}))),
+        (expression("/admin(bad|x)"), Some(json!({"prefix": "/admin"}))),
+        (expression("/(bad)"), None),
         (of_header(json!({"name": "x", "string_match": expression("bad")})), Some(present)),
         (
             json!({"path": "/a", "query_parameters": [{"name": "bad"}]}),
@@ -90,10 +91,13 @@ fn a_rejected_condition_closes_what_is_known_of_its_requests() {
         let (accepted, _) = settle(&mut Search::default(), &table(&[route("a", &given, "web")]));
         assert_eq!(routes(&accepted).first().map(|it| &it["match"]), expected.as_ref(), "{given}");
     }
-    let mut protected = route("a", &expression("/bad+"), "web");
-    protected["typed_per_filter_config"][CLAIMS_FILTER] = json!({});
-    let (accepted, _) = settle(&mut Search::default(), &table(&[protected]));
-    assert_eq!(routes(&accepted)[0]["match"], everything());
+    let claims = ("typed_per_filter_config", json!({CLAIMS_FILTER: {}}));
+    for (field, value) in [claims, ("direct_response", json!({"status": 501}))] {
+        let mut protected = route("a", &expression("/(bad)"), "web");
+        protected[field] = value;
+        let (accepted, _) = settle(&mut Search::default(), &table(&[protected]));
+        assert_eq!(routes(&accepted)[0]["match"], everything());
+    }
 }
 
 #[test]

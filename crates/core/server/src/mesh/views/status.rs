@@ -7,12 +7,11 @@
 use std::cell::{Cell, OnceCell};
 use std::collections::{BTreeSet, HashMap};
 
-use model::entry::precedence::{BYPASS_STEPS_MAX, Bypass, bypass};
 use model::entry::{
-    ApiGateway, ApiListener, Condition, EntryBody, EntryStatus, HttpRoute, HttpRule,
-    ListenerProtocol, Reference, TcpRoute,
+    ApiGateway, ApiListener, Condition, EntryBody, EntryStatus, ListenerProtocol, Reference,
+    TcpRoute,
 };
-use model::{ConfigEntry, EntryKind, canonical_host, common_host};
+use model::{ConfigEntry, EntryKind, common_host};
 use state::View;
 
 /// Comparisons of a route with a listener or a host name in one read. Beyond them, it is unknown
@@ -27,7 +26,6 @@ enum ConditionKind {
     Bound,
     Conflicted,
     Programmed,
-    Protected,
     ResolvedRefs,
 }
 
@@ -50,7 +48,6 @@ enum Reason {
     ListenerConflict,
     NoConflict,
     NoUpstreamServicesTargeted,
-    Outranked,
     Pending,
     Rejected,
     ResolvedRefs,
@@ -79,16 +76,13 @@ pub struct Statuses<'v> {
     view: &'v View,
     tcp_routes: OnceCell<TcpRoutes<'v>>,
     steps: Cell<usize>,
-    /// Steps that remain for finding the open rules that outrank protected ones.
-    bypass_steps: Cell<usize>,
 }
 
 impl<'v> Statuses<'v> {
     /// Starts a read.
     #[must_use]
     pub fn new(view: &'v View) -> Self {
-        let (steps, bypass_steps) = (Cell::new(STEPS_MAX), Cell::new(BYPASS_STEPS_MAX));
-        Self { view, tcp_routes: OnceCell::new(), steps, bypass_steps }
+        Self { view, tcp_routes: OnceCell::new(), steps: Cell::new(STEPS_MAX) }
     }
 
     /// Returns the status of an entry; `None` for kinds without one.
@@ -101,9 +95,7 @@ impl<'v> Statuses<'v> {
                     .rules
                     .iter()
                     .any(|rule| !rule.services.is_empty() || rule.filters.redirect.is_some());
-                let mut all = of_route(self, entry, &route.parents, &route.hostnames, has_service);
-                all.extend(self.outranked(route));
-                all
+                of_route(self, entry, &route.parents, &route.hostnames, has_service)
             }
             EntryBody::TcpRoute(route) => {
                 of_route(self, entry, &route.parents, &route.hostnames, !route.services.is_empty())
@@ -139,40 +131,6 @@ impl<'v> Statuses<'v> {
         let routes =
             BTreeSet::from_iter(sections.filter_map(|it| index.get(&(gateway, it))).flatten());
         routes.into_iter().map(|(_, name)| *name).collect()
-    }
-
-    /// Returns the warning for a route with a token that an open rule for the same host outranks.
-    fn outranked(&self, route: &HttpRoute) -> Option<Condition> {
-        route.rules.iter().any(HttpRule::needs_token).then_some(())?;
-        let spend = |bytes: usize| {
-            let steps = &self.bypass_steps;
-            steps.set(steps.get().saturating_sub(1 + bytes / STEP_BYTES));
-            steps.get() > 0
-        };
-        let hosts = |it: &HttpRoute| {
-            let any = it.hostnames.is_empty().then(|| canonical_host(""));
-            let named = it.hostnames.iter().take_while(|it| spend(it.len()));
-            BTreeSet::from_iter(named.map(|it| canonical_host(it)).chain(any))
-        };
-        let own_hosts = hosts(route);
-        let shares_listener = |other: &HttpRoute| {
-            let pairs =
-                route.parents.iter().flat_map(|a| other.parents.iter().map(move |b| (a, b)));
-            pairs
-                .take_while(|(a, _)| spend(a.name.len()))
-                .any(|(a, b)| a.names(&b.name, Some(&*b.section_name).filter(|it| !it.is_empty())))
-        };
-        let mut all = self.view.config_entries_of(EntryKind::HttpRoute).take_while(|_| spend(0));
-        all.find_map(|entry| {
-            let other = entry.get::<HttpRoute>().filter(|it| shares_listener(it))?;
-            own_hosts.intersection(&hosts(other)).next()?;
-            let Bypass { open, protected } = bypass(route, other, spend)?;
-            let text = format!(
-                "Rules[{open}] of the route {:?} needs no JWT and outranks Rules[{protected}]: requests that match both do not need the JWT of Rules[{protected}]",
-                entry.name
-            );
-            Some(condition(ConditionKind::Protected, Truth::False, Reason::Outranked, text))
-        })
     }
 
     /// Takes the steps for comparing some texts. Returns false once they are used up.
