@@ -14,7 +14,7 @@ use crate::program::{Program, Start, dir_mb, random_address};
 const FOLLOW_MAX: Duration = Duration::from_secs(60);
 
 /// Secret of the management token.
-const MANAGEMENT: &str = "0b1d5ad5-0000-4000-8000-000000000001";
+pub const MANAGEMENT: &str = "0b1d5ad5-0000-4000-8000-000000000001";
 /// Secret of the token of all requests, which the agents use by default.
 const WORKER: &str = "0b1d5ad5-0000-4000-8000-000000000002";
 
@@ -23,13 +23,15 @@ pub struct Cluster {
     path: std::path::PathBuf,
     cores: String,
     has_acls: bool,
-    settings: &'static [&'static str],
+    settings: Vec<&'static str>,
     /// The servers.
     pub servers: Vec<Program>,
     /// Time in milliseconds from the start until a write was accepted.
     pub leader_ms: f64,
     /// Path of Envoy, if it is compared.
     pub envoy: Option<std::path::PathBuf>,
+    /// Texts that select rows of the wide benchmark; empty for all rows.
+    pub operations: Vec<String>,
     /// Removed after the servers have stopped.
     data: tempfile::TempDir,
 }
@@ -44,7 +46,7 @@ impl Cluster {
         path: &Path,
         count: usize,
         has_acls: bool,
-        settings: &'static [&'static str],
+        settings: Vec<&'static str>,
         options: &Options,
     ) -> Result<Self> {
         let data = tempfile::tempdir_in(std::env::current_dir()?)?;
@@ -52,6 +54,7 @@ impl Cluster {
             path: path.to_owned(),
             cores: options.cores.clone(),
             envoy: options.programs.envoy.clone(),
+            operations: options.operations.clone(),
             has_acls,
             settings,
             data,
@@ -93,6 +96,16 @@ impl Cluster {
             ensure!(response.status == 200, "cannot create the {kind}: {}", response.status);
         }
         Ok(())
+    }
+
+    /// Returns the name of the agent with an address.
+    pub fn node_name(address: std::net::IpAddr) -> String {
+        format!("node-{}", address.to_string().replace('.', "-"))
+    }
+
+    /// Returns the path of the program.
+    pub fn path(&self) -> &Path {
+        &self.path
     }
 
     /// Returns the size of the program's file.
@@ -147,7 +160,7 @@ impl Cluster {
         let mut arguments = vec![
             "agent".to_owned(),
             "-log-level=err".to_owned(),
-            format!("-node=node-{}", address.to_string().replace('.', "-")),
+            format!("-node={}", Self::node_name(address)),
             format!("-data-dir={}", self.data.path().join(address.to_string()).display()),
             format!("-bind={address}"),
             format!("-client={address}"),

@@ -39,7 +39,7 @@ pub fn identify(options: &Options) -> Result<Results> {
 
 fn build(side: Side, path: &Path) -> Result<Build> {
     let (argument, prefix) = match side {
-        Side::Concord => ("version", "Concord v"),
+        Side::Concord | Side::Earlier => ("version", "Concord v"),
         Side::Consul => ("version", "Consul v"),
         Side::Unbound => ("-V", "Version "),
         Side::Envoy => ("--version", "/"),

@@ -14,6 +14,7 @@ mod runner;
 mod side;
 mod summary;
 mod traffic;
+mod wide_page;
 mod workloads;
 
 use std::path::Path;
@@ -40,7 +41,7 @@ async fn main() -> Result<()> {
     }
     let options = Options::parse();
     let results = runner::run(&options).await?;
-    println!("{}", page::render(&results, &[])?);
+    println!("{}", page::render(&results, None, &[])?);
     if let Some(root) = &options.publish {
         publish(root)?;
     }
@@ -50,10 +51,12 @@ async fn main() -> Result<()> {
 
 /// Returns the paths and contents of the files that the stored results of a repository generate.
 fn render(root: &Path) -> Result<[(&'static str, String); 4]> {
-    let results = Results::load(root)?;
+    let results = Results::load(&root.join(results::FILE))?;
+    let wide = root.join(results::WIDE_FILE);
+    let wide = wide.exists().then(|| Results::load(&wide)).transpose()?;
     let fleet = FleetRun::load(&root.join(fleet_results::FILE))?;
     Ok([
-        ("docs/reference/performance.md", page::render(&results, &fleet)?),
+        ("docs/reference/performance.md", page::render(&results, wide.as_ref(), &fleet)?),
         ("docs/reference/performance-fleet.svg", fleet_page::plot(&fleet)?),
         ("docs/reference/performance.svg", chart::render(&results)?),
         ("docs/reference/performance-summary.svg", chart::render_summary(&results)?),

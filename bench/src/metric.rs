@@ -63,12 +63,19 @@ pub struct Metric {
     pub value: f64,
     /// Source of the value, if it is not the measured program.
     pub side: Option<Side>,
+    /// Reason why there is no value. The other metrics of the workload still count.
+    pub error: Option<String>,
 }
 
 impl Metric {
     /// Creates a metric.
     pub fn new(name: impl Into<String>, unit: Unit, value: f64) -> Self {
-        Self { name: name.into(), unit, value, side: None }
+        Self { name: name.into(), unit, value, side: None, error: None }
+    }
+
+    /// Creates a metric that could not be measured.
+    pub fn failed(name: String, error: &anyhow::Error) -> Self {
+        Self { error: Some(format!("{error:#}")), ..Self::new(name, Unit::CpuMicros, 0.0) }
     }
 }
 

@@ -3,11 +3,12 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use clap::{Parser, value_parser};
 
+use crate::results;
 use crate::side::Programs;
-use crate::workloads::Schedule;
+use crate::workloads::{Schedule, wide};
 
 /// Runs the same workloads with Concord and Consul in alternating rounds, and prints the ratios.
 #[derive(Parser)]
@@ -25,6 +26,9 @@ pub struct Options {
     /// Run only the workloads whose name contains one of these texts; bench/README.md lists them.
     #[arg(long, value_name = "TEXT,...", value_delimiter = ',')]
     pub only: Vec<String>,
+    /// Run only the rows of the wide benchmark whose name contains one of these texts.
+    #[arg(long, value_name = "TEXT,...", value_delimiter = ',', conflicts_with = "publish")]
+    pub operations: Vec<String>,
     /// Time limit of the run; the remaining workloads are reported as failed.
     #[arg(long, value_name = "N")]
     pub minutes: Option<u32>,
@@ -43,8 +47,9 @@ pub struct Options {
     /// Commit from which Concord was built.
     #[arg(long, value_name = "HASH")]
     pub commit: Option<String>,
-    /// Replace the results, the page and the chart in this repository.
-    #[arg(long, value_name = "FOLDER", requires = "commit", conflicts_with = "only")]
+    /// Replace the results, the page and the chart in this repository; with --only, this needs the
+    /// whole wide benchmark.
+    #[arg(long, value_name = "FOLDER", requires = "commit")]
     pub publish: Option<PathBuf>,
 }
 
@@ -55,6 +60,18 @@ impl Options {
             return schedule != Schedule::OnRequest;
         }
         self.only.iter().any(|text| name.contains(text.as_str()))
+    }
+
+    /// Returns the file that `--publish` replaces.
+    ///
+    /// # Errors
+    /// Fails when the run would only have a part of that file's results.
+    pub fn results_file(&self) -> Result<&'static str> {
+        match &self.only[..] {
+            [] => Ok(results::FILE),
+            [name] if name == wide::NAME => Ok(results::WIDE_FILE),
+            _ => bail!("--publish needs a whole run: leave out --only, or use --only=wide"),
+        }
     }
 
     /// Returns the command that repeats the run on any machine.

@@ -4,11 +4,11 @@ use std::fmt::{self, Write as _};
 
 use bench::fleet_results::FleetRun;
 
-use crate::fleet_page;
 use crate::machine::Floors;
 use crate::results::{Results, Row, Topic};
 use crate::side::Side;
 use crate::summary::{Summary, digits};
+use crate::{fleet_page, wide_page};
 
 const HEAD: &str = "\
 <!-- Generated from bench/results. Do not edit; run `cargo xtask bench render`. -->
@@ -35,8 +35,12 @@ const METHOD: &str = "\
 
 [Benchmarks](../../bench/README.md) explains how to repeat the run, and [results.json](../../bench/results/results.json) has the value of each round.";
 
-/// Returns the page in Markdown.
-pub fn render(results: &Results, fleet: &[FleetRun]) -> Result<String, fmt::Error> {
+/// Returns the page in Markdown. `wide` is a separate run of the wide benchmark.
+pub fn render(
+    results: &Results,
+    wide: Option<&Results>,
+    fleet: &[FleetRun],
+) -> Result<String, fmt::Error> {
     let mut page = format!("{HEAD}\n");
     if results.is_trial {
         page.push_str("**This run only tested the benchmarks. Its figures say nothing about performance.**\n\n");
@@ -45,16 +49,23 @@ pub fn render(results: &Results, fleet: &[FleetRun]) -> Result<String, fmt::Erro
     failures(&mut page, results)?;
     losses(&mut page, results)?;
     for (topic, rows) in results.topics() {
-        writeln!(page, "## {}\n\n{}\n", topic.title(), description(topic))?;
-        table(&mut page, &rows)?;
+        if let Some(description) = description(topic) {
+            writeln!(page, "## {}\n\n{description}\n", topic.title())?;
+            table(&mut page, &rows)?;
+        }
+    }
+    match wide {
+        Some(wide) => wide_page::section(&mut page, wide)?,
+        None => wide_page::report(&mut page, results)?,
     }
     identity(&mut page, results)?;
     fleet_page::section(&mut page, fleet)?;
     Ok(page)
 }
 
-fn description(topic: Topic) -> &'static str {
-    match topic {
+/// Returns the introduction of a table; `None` for the wide benchmark, which has its own tables.
+fn description(topic: Topic) -> Option<&'static str> {
+    Some(match topic {
         Topic::Keys => {
             "Each write changes a value, and each read finds one. etcd uses gRPC and its default durability; the others use HTTP/1.1."
         }
@@ -86,7 +97,8 @@ fn description(topic: Topic) -> &'static str {
             "Both programs get the same data. All keys have the same value, which compresses well."
         }
         Topic::Agents => "All agents run on the same machine.",
-    }
+        Topic::Operations | Topic::OperationsLarge => return None,
+    })
 }
 
 fn failures(page: &mut String, results: &Results) -> fmt::Result {
@@ -105,7 +117,12 @@ fn failures(page: &mut String, results: &Results) -> fmt::Result {
 
 fn losses(page: &mut String, results: &Results) -> fmt::Result {
     let mut lines = String::new();
-    for (topic, rows) in results.topics() {
+    let mut topics = results.topics();
+    topics.retain(|topic, _| description(*topic).is_some());
+    if topics.is_empty() {
+        return Ok(());
+    }
+    for (topic, rows) in topics {
         for row in rows {
             for side in Side::COMPETITORS.into_iter().filter(|side| row.loses_to(*side)) {
                 writeln!(
@@ -137,7 +154,7 @@ fn cell(row: &Row, side: Side) -> String {
 }
 
 fn table(page: &mut String, rows: &[&Row]) -> fmt::Result {
-    let others = Side::COMPETITORS.into_iter().chain([Side::Floor]);
+    let others = [Side::Earlier].into_iter().chain(Side::COMPETITORS).chain([Side::Floor]);
     let mut sides = vec![Side::Concord];
     sides.extend(others.filter(|side| rows.iter().any(|row| row.summary(*side).is_some())));
     let names: Vec<_> = sides.iter().map(|side| side.name()).collect();
@@ -201,7 +218,7 @@ mod tests {
         ] {
             results.add(side, Topic::Keys, name, Ok(vec![Metric::new(name, unit, value)]));
         }
-        let page = render(&results, &[]).unwrap();
+        let page = render(&results, None, &[]).unwrap();
         let losses: Vec<_> = page.lines().filter(|line| line.starts_with("| Keys")).collect();
         let expected = [
             "| Keys | rate | /s | 400 | etcd 800 | 0.50 |",

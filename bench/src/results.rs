@@ -12,7 +12,9 @@ use crate::side::Side;
 use crate::summary::Summary;
 
 /// Path of the results in the repository.
-const FILE: &str = "bench/results/results.json";
+pub const FILE: &str = "bench/results/results.json";
+/// Path of the results of the wide benchmark.
+pub const WIDE_FILE: &str = "bench/results/operations.json";
 
 /// Results of one run.
 #[derive(Default, Serialize, Deserialize)]
@@ -73,6 +75,8 @@ pub enum Topic {
     Footprint,
     Data,
     Agents,
+    Operations,
+    OperationsLarge,
 }
 
 impl Topic {
@@ -90,6 +94,8 @@ impl Topic {
             Self::Footprint => "Start and idle cost",
             Self::Data => "Large data sets",
             Self::Agents => "Many agents",
+            Self::Operations => "Every operation",
+            Self::OperationsLarge => "Every operation in a large store",
         }
     }
 }
@@ -97,8 +103,9 @@ impl Topic {
 /// A measurement with its value for each program and round.
 #[derive(Serialize, Deserialize)]
 pub struct Row {
-    topic: Topic,
-    /// Name, which is unique in the topic.
+    /// Table of the row.
+    pub topic: Topic,
+    /// Name, which is unique among the rows of the topic with this unit.
     pub name: String,
     /// Unit of the values.
     pub unit: Unit,
@@ -142,8 +149,12 @@ impl Results {
 
     fn add_values(&mut self, measured: Side, topic: Topic, metrics: Metrics) -> Result<()> {
         ensure!(metrics.iter().all(|it| it.value.is_finite()), "a result is not a number");
-        for Metric { name, unit, value, side } in metrics {
-            let found = self.rows.iter().position(|row| row.topic == topic && row.name == name);
+        for Metric { name, unit, value, side, error } in metrics {
+            if let Some(error) = error {
+                self.failures.push(Failure { side: measured, workload: name, error });
+                continue;
+            }
+            let found = self.position(topic, &name, unit);
             let at = found.unwrap_or_else(|| {
                 self.rows.push(Row { topic, name, unit, values: BTreeMap::new() });
                 self.rows.len() - 1
@@ -151,6 +162,15 @@ impl Results {
             self.rows[at].values.entry(side.unwrap_or(measured)).or_default().push(value);
         }
         Ok(())
+    }
+
+    fn position(&self, topic: Topic, name: &str, unit: Unit) -> Option<usize> {
+        self.rows.iter().position(|row| row.topic == topic && row.unit == unit && row.name == name)
+    }
+
+    /// Returns a row, if any program has a value for it.
+    pub fn row(&self, topic: Topic, name: &str, unit: Unit) -> Option<&Row> {
+        self.position(topic, name, unit).map(|at| &self.rows[at])
     }
 
     /// Returns the rows of each topic.
@@ -170,19 +190,21 @@ impl Results {
         }
     }
 
-    /// Reads the results of a repository.
+    /// Reads a file with results.
     ///
     /// # Errors
     /// Fails when the file is missing or invalid.
-    pub fn load(root: &Path) -> Result<Self> {
-        serde_json::from_slice(&std::fs::read(root.join(FILE)).context(FILE)?).context(FILE)
+    pub fn load(file: &Path) -> Result<Self> {
+        let name = || file.display().to_string();
+        serde_json::from_slice(&std::fs::read(file).with_context(name)?).with_context(name)
     }
 
-    /// Replaces the results of a repository.
+    /// Replaces a file with results.
     ///
     /// # Errors
     /// Fails when the file cannot be written.
-    pub fn store(&self, root: &Path) -> Result<()> {
-        std::fs::write(root.join(FILE), serde_json::to_string_pretty(self)? + "\n").context(FILE)
+    pub fn store(&self, file: &Path) -> Result<()> {
+        let text = serde_json::to_string_pretty(self)? + "\n";
+        std::fs::write(file, text).with_context(|| file.display().to_string())
     }
 }

@@ -18,6 +18,9 @@ use crate::workloads::{GROUPS, Group, Schedule, WorkloadSettings, other_programs
 /// # Errors
 /// Fails when a program or the machine cannot be identified, or the results cannot be stored.
 pub async fn run(options: &Options) -> Result<Results> {
+    if options.publish.is_some() {
+        options.results_file()?;
+    }
     let results = machine::identify(options)?;
     let mut runner = Runner { options, results, started: Instant::now(), round: 1 };
     for round in 1..=options.rounds {
@@ -51,7 +54,7 @@ impl Runner<'_> {
     async fn group(&mut self, group: &Group) -> Result<()> {
         let options = self.options;
         for (side, path) in options.programs.all() {
-            if side == Side::Concord || side == Side::Consul {
+            if matches!(side, Side::Concord | Side::Earlier | Side::Consul) {
                 self.measure(side, path, group).await?;
             }
         }
@@ -67,7 +70,8 @@ impl Runner<'_> {
                 let mut cluster = match running.take() {
                     Some(cluster) => cluster,
                     None => {
-                        Cluster::start(path, group.servers, group.has_acls, group.settings, options)
+                        let settings = group.settings_of(side);
+                        Cluster::start(path, group.servers, group.has_acls, settings, options)
                             .await?
                     }
                 };
@@ -130,7 +134,8 @@ impl Runner<'_> {
         };
         eprintln!("{:5} s  {}, {name}: {status}", self.started.elapsed().as_secs(), side.name());
         self.results.add(side, topic, name, outcome);
-        self.options.publish.as_ref().map_or(Ok(()), |root| self.results.store(root))
+        let Some(root) = &self.options.publish else { return Ok(()) };
+        self.results.store(&root.join(self.options.results_file()?))
     }
 
     fn settings(&self, side: Side) -> WorkloadSettings {

@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 pub enum Side {
     /// Concord.
     Concord,
+    /// An earlier build of Concord, to show the effect of a change.
+    Earlier,
     /// The real Consul.
     Consul,
     /// etcd, for KV workloads.
@@ -29,6 +31,7 @@ impl Side {
     pub fn name(self) -> &'static str {
         match self {
             Self::Concord => "Concord",
+            Self::Earlier => "earlier Concord",
             Self::Envoy => "Envoy",
             Self::Floor => "floor",
             Self::Consul => "Consul",
@@ -44,6 +47,9 @@ pub struct Programs {
     /// Concord.
     #[arg(long, value_name = "PATH")]
     pub concord: PathBuf,
+    /// An earlier build of Concord, if it is compared.
+    #[arg(long, value_name = "PATH")]
+    pub earlier: Option<PathBuf>,
     /// The real Consul, if it is compared.
     #[arg(long, value_name = "PATH")]
     pub consul: Option<PathBuf>,
@@ -63,6 +69,7 @@ impl Programs {
     pub fn all(&self) -> impl Iterator<Item = (Side, &Path)> {
         let all = [
             (Side::Concord, Some(&self.concord)),
+            (Side::Earlier, self.earlier.as_ref()),
             (Side::Consul, self.consul.as_ref()),
             (Side::Etcd, self.etcd.as_ref()),
             (Side::Unbound, self.unbound.as_ref()),

@@ -42,7 +42,7 @@ pub fn run(arguments: &[String]) -> Result<()> {
         if !has("--concord") {
             add_agent(&mut suite, &image::measured_agent()?)?;
         }
-        if !has("--only") {
+        if !has("--only") || arguments == ["--only=wide"] {
             suite.arg("--publish").arg(tools::root());
         }
         suite.current_dir(tools::target_dir()).args(arguments);

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use tokio::net::UdpSocket;
 
 use crate::Client;
@@ -29,21 +29,40 @@ impl Dns {
         socket.connect(server).await?;
         Ok(Self { socket, question: question(name, kind), response: vec![0; 65_535] })
     }
-}
 
-impl Client for Dns {
-    async fn call(&mut self) -> Result<()> {
+    /// Sends the request and returns the response.
+    ///
+    /// # Errors
+    /// If there is no response, or it has no records.
+    pub async fn records(&mut self) -> Result<&[u8]> {
+        let response = self.exchange(0).await?;
+        ensure!(response[6..8] != [0, 0], "the response has no records");
+        Ok(response)
+    }
+
+    /// Sends the request for an unknown name and returns the response.
+    ///
+    /// # Errors
+    /// If the response is not `NXDOMAIN`.
+    pub async fn name_error(&mut self) -> Result<&[u8]> {
+        self.exchange(3).await
+    }
+
+    async fn exchange(&mut self, code: u8) -> Result<&[u8]> {
         self.socket.send(&self.question).await?;
         let length =
             tokio::time::timeout(ANSWER_WAIT, self.socket.recv(&mut self.response)).await??;
         let response = &self.response[..length];
-        if length < 12
-            || response[3] & 15 != 0
-            || u16::from_be_bytes([response[6], response[7]]) == 0
-        {
-            bail!("not an answer with records: {:02x?}", &response[..length.min(32)]);
+        if length < 12 || response[3] & 15 != code {
+            bail!("not a response with code {code}: {:02x?}", &response[..length.min(32)]);
         }
-        Ok(())
+        Ok(response)
+    }
+}
+
+impl Client for Dns {
+    async fn call(&mut self) -> Result<()> {
+        self.records().await.map(drop)
     }
 }
 

@@ -25,14 +25,36 @@ impl ProxyStream {
     /// # Errors
     /// Fails when there is no agent, or it refuses the call.
     pub async fn open(agent: SocketAddr, proxy: &str, token: &str) -> Result<Self> {
+        Self::open_for(agent, proxy, token, None).await
+    }
+
+    /// Like [`Self::open`], and subscribes to all resources of a kind. Consul only accepts a call
+    /// after its first request.
+    ///
+    /// # Errors
+    /// See [`Self::open`].
+    pub async fn open_for(
+        agent: SocketAddr,
+        proxy: &str,
+        token: &str,
+        kind: Option<Kind>,
+    ) -> Result<Self> {
         let path =
             "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources";
         let (requests, queued) = mpsc::unbounded();
+        let mut node = Some(Node { id: proxy.to_owned(), ..Node::default() });
+        if let Some(kind) = kind {
+            let (node, type_url) = (node.take(), kind.type_url());
+            requests.unbounded_send(DeltaDiscoveryRequest {
+                node,
+                type_url,
+                ..DeltaDiscoveryRequest::default()
+            })?;
+        }
         let mut call = tonic::Request::new(queued);
         call.metadata_mut().insert("x-consul-token", token.parse()?);
         let responses = Channel::open(agent).await?.call(path, call).await?;
-        let node = Node { id: proxy.to_owned(), ..Node::default() };
-        Ok(Self { node: Some(node), requests, responses, subscribed: BTreeSet::new() })
+        Ok(Self { node, requests, responses, subscribed: BTreeSet::new() })
     }
 
     /// Sends a request. The first one names the proxy.

@@ -30,16 +30,26 @@ pub(super) async fn in_parts(
     count: usize,
     make: impl Fn(usize) -> (String, Vec<u8>) + Copy + Send + 'static,
 ) -> Result<()> {
+    in_parts_as(address, "PUT", count, make).await
+}
+
+/// Like [`in_parts`], with another method.
+pub(super) async fn in_parts_as(
+    address: SocketAddr,
+    method: &'static str,
+    count: usize,
+    make: impl Fn(usize) -> (String, Vec<u8>) + Copy + Send + 'static,
+) -> Result<()> {
     let mut tasks = tokio::task::JoinSet::new();
     for part in 0..PARTS {
         tasks.spawn(async move {
             let mut connection = Connection::open(address).await?;
             for number in (part..count).step_by(PARTS) {
                 let (path, body) = make(number);
-                let response = connection.request("PUT", &path, &body).await?;
+                let response = connection.request(method, &path, &body).await?;
                 if response.status != 200 {
                     bail!(
-                        "PUT {path} was answered with {}: {}",
+                        "{method} {path} was answered with {}: {}",
                         response.status,
                         String::from_utf8_lossy(&response.body)
                     );

@@ -18,6 +18,7 @@ mod snapshot;
 mod steady_writes;
 mod subscribers;
 mod watches;
+pub mod wide;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -119,11 +120,26 @@ macro_rules! work {
 const MANY_CONNECTIONS: &str = "limits { http_max_conns_per_client = 15000 }";
 /// Setting for the service mesh and its gRPC port, which is closed by default.
 const MESH: &str = "connect { enabled = true } ports { grpc = 8502 }";
+/// Setting for the rows of the keyring.
+const GOSSIP_KEY: &str = "encrypt = \"AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=\"";
+/// Setting that the operator makes by default. Consul does not have it.
+const SHARED_SERVICES: &str = "shared_services { enabled = true }";
+/// Settings of the wide benchmark.
+const WIDE: &[&str] = &[MANY_CONNECTIONS, MESH, GOSSIP_KEY, SHARED_SERVICES];
+
+impl Group {
+    /// Returns the settings that a program has.
+    pub fn settings_of(&self, side: Side) -> Vec<&'static str> {
+        let is_known = |setting: &&str| side != Side::Consul || *setting != SHARED_SERVICES;
+        self.settings.iter().copied().filter(is_known).collect()
+    }
+}
 
 /// Returns each setting that differs from the defaults, with its workloads, in Markdown.
 pub fn describe_settings() -> Vec<String> {
     let describe = |setting| {
-        let groups = GROUPS.iter().filter(|group| group.settings.contains(&setting));
+        let groups = GROUPS.iter().filter(|group| group.schedule != Schedule::OnRequest);
+        let groups = groups.filter(|group| group.settings.contains(&setting));
         let names: Vec<_> = groups.flat_map(|group| group.workloads).map(|it| it.name).collect();
         format!("`{setting}` for {}", names.join(", "))
     };
@@ -278,5 +294,19 @@ pub const GROUPS: &[Group] = &[
         settings: &[],
         schedule: Schedule::OnRequest,
         workloads: &[work!(Agents, "rollout", rollout::run)],
+    },
+    Group {
+        servers: 1,
+        has_acls: true,
+        settings: WIDE,
+        schedule: Schedule::OnRequest,
+        workloads: &[work!(Operations, "wide-usual", |c, s| wide::run(c, s, 1))],
+    },
+    Group {
+        servers: 1,
+        has_acls: true,
+        settings: WIDE,
+        schedule: Schedule::OnRequest,
+        workloads: &[work!(OperationsLarge, "wide-large", |c, s| wide::run(c, s, 10))],
     },
 ];
