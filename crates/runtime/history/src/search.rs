@@ -131,7 +131,7 @@ impl Search<'_> {
         if !self.matches(entry) || !permissions::can_read(self.caller, &self.query, entry) {
             return false;
         }
-        permissions::disclose_callers(self.view, self.caller, entry);
+        permissions::disclose(self.view, self.caller, entry);
         self.query.matches_time_and_text(entry)
     }
 

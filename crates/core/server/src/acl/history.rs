@@ -70,9 +70,19 @@ pub fn can_read_callers(reader: &Caller) -> bool {
 
 /// Removes the caller and the writer from an entry unless its reader has `operator:read`. Adds the
 /// description of the token if the reader also has `acl:read`.
-pub fn disclose_callers(view: &View, reader: &Caller, entry: &mut HistoryEntry) {
+///
+/// A check may once have printed a secret in a form that nobody recognizes, so its past output is
+/// only for operators and for the owner of the check.
+pub fn disclose(view: &View, reader: &Caller, entry: &mut HistoryEntry) {
     if !can_read_callers(reader) {
         (entry.caller, entry.writer) = (None, None);
+        let is_owner = || match entry.service.as_str() {
+            "" => reader.allows(Node, &entry.node, Write),
+            service => reader.allows(Service, service, Write),
+        };
+        if entry.kind == ObjectKind::Check && !is_owner() {
+            entry.detail.clear();
+        }
     } else if reader.allows(Acl, "", Read) {
         for caller in entry.caller.iter_mut().chain(&mut entry.writer) {
             let Some(token) = view.acl_token(&caller.accessor_id) else { continue };

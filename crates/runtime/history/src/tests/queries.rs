@@ -146,3 +146,20 @@ fn the_result_of_a_check_blames_no_caller_and_a_false_cause_hides_none() {
     let reader = reader_with(r#"node "a" { policy = "read" }"#);
     assert_eq!(roles(server.read_as(&reader, &query("", ""))), [(false, false)]);
 }
+
+#[test]
+fn the_past_output_of_a_check_is_for_its_owner_and_operators() {
+    let mut server = Server::new();
+    server.check("a", "web", "critical", "login with hunter2 failed");
+    for (more, is_shown) in [
+        ("", false),
+        (r#"service "db" { policy = "write" }"#, false),
+        (r#"service "web" { policy = "write" }"#, true),
+        (r#"operator = "read""#, true),
+    ] {
+        let rules = r#"node "a" { policy = "read" } service_prefix "" { policy = "read" }"#;
+        let page =
+            server.read_as(&reader_with(&format!("{rules}\n{more}")), &query("check", "web"));
+        assert_eq!(page.entries[0].detail.contains("hunter2"), is_shown, "{more}");
+    }
+}
