@@ -133,6 +133,49 @@ fn an_emptied_first_server_forms_no_second_cluster_with_new_servers() {
 }
 
 #[test]
+fn a_step_of_a_key_rotation_waits_for_all_members() {
+    const NEW: &str = "qxycTi/SsePj/TZzCBmNXw==";
+    let key = format!("-encrypt={GOSSIP_KEY}");
+    let server = Agent::server(&Program::ours(), &["-node=n1", &key]);
+    let mut client =
+        Agent::start(&Program::ours(), &[&key, &format!("-retry-join={}", server.address())]);
+    client.wait_for_leader();
+    let keys = |agent: &Agent| -> Vec<String> {
+        serde_json::from_slice(&std::fs::read(agent.data_dir().join("serf/local.keyring")).unwrap())
+            .unwrap()
+    };
+    let until = |flag: &str, key: &str, text: &str| {
+        eventually(flag, TIMEOUT, || {
+            let output = server.command(&["keyring", flag, key]);
+            let is_wanted = output.status.success() == text.is_empty()
+                && String::from_utf8_lossy(&output.stderr).contains(text);
+            if is_wanted { Ok(()) } else { Err(format!("{output:?}")) }
+        });
+    };
+    let mut restart_with = |keys: [&str; 2]| {
+        client.kill();
+        std::fs::write(
+            client.data_dir().join("serf/local.keyring"),
+            serde_json::json!(keys).to_string(),
+        )
+        .unwrap();
+        client.restart();
+        client.wait_for_leader();
+    };
+    restart_with([GOSSIP_KEY, NEW]);
+    until("-use", NEW, "have the key, and the others would be cut off");
+    until("-install", NEW, "");
+    restart_with([NEW, GOSSIP_KEY]);
+    until("-remove", GOSSIP_KEY, "use another key, and the others would be cut off");
+    assert_eq!(
+        (keys(&server), keys(&client)),
+        (vec![GOSSIP_KEY.into(), NEW.into()], vec![NEW.into(), GOSSIP_KEY.into()])
+    );
+    until("-use", NEW, "");
+    until("-remove", GOSSIP_KEY, "");
+}
+
+#[test]
 fn gossip_keys_are_rotated_through_a_client_agent_if_the_servers_allow_it() {
     const NEW: &str = "qxycTi/SsePj/TZzCBmNXw==";
     let datacenter = Datacenter::new();

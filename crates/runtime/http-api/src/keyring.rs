@@ -1,5 +1,7 @@
 //! `/v1/operator/keyring`: the gossip keys of the WAN pool and of the LAN pools of all datacenters.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use http::StatusCode;
 use model::{ErrorReason, multi_error};
@@ -32,8 +34,44 @@ pub async fn change(call: &mut Call<'_>, operation: KeyOperation) -> HttpResult 
     if local_only {
         return Err(bad("Invalid use of local-only: local-only can only be set for list requests"));
     }
+    if matches!(operation, KeyOperation::Use | KeyOperation::Remove) {
+        let installed = reports(call, KeyOperation::List, "", relay_factor, false).await?;
+        check_step(operation, &key, &installed)?;
+    }
     all_pools(call, operation, &key, relay_factor, false).await?;
     Ok(Reply::empty(StatusCode::OK))
+}
+
+/// Refuses a step of a rotation that only some members would take, which cuts off the others. If
+/// none would take it, their own errors explain why.
+fn check_step(operation: KeyOperation, key: &str, installed: &[KeyReport]) -> Result<(), Failure> {
+    let Ok(key) = model::decode_base64(key) else { return Ok(()) };
+    let is_use = matches!(operation, KeyOperation::Use);
+    let count = |keys: &BTreeMap<String, usize>| -> usize {
+        let is_it = |text: &str| model::decode_base64(text).is_ok_and(|it| it == key);
+        keys.iter().filter(|(text, _)| is_it(text)).map(|(_, count)| count).sum()
+    };
+    let ready = |it: &KeyReport| {
+        if is_use {
+            count(&it.keys)
+        } else {
+            it.primary_keys.values().sum::<usize>() - count(&it.primary_keys)
+        }
+    };
+    let is_behind = |it: &&KeyReport| it.error.is_some() || ready(it) < it.num_nodes;
+    let behind = installed.iter().find(is_behind);
+    let Some(pool) = behind.filter(|_| installed.iter().any(|it| ready(it) > 0)) else {
+        return Ok(());
+    };
+    let (state, step) =
+        if is_use { ("have the key", "-install") } else { ("use another key", "-use") };
+    let name = if pool.wan { "the WAN pool" } else { &pool.datacenter };
+    Err(Failure::internal(format!(
+        "nothing was changed: only {} of {} members in {name} confirm that they {state}, and the \
+         others would be cut off; repeat `consul keyring {step}` until it succeeds",
+        ready(pool),
+        pool.num_nodes
+    )))
 }
 
 fn bad(text: impl std::fmt::Display) -> Failure {
@@ -86,8 +124,23 @@ async fn other_datacenters(call: &Call<'_>) -> Result<Vec<String>, Failure> {
     Ok(names)
 }
 
-/// Runs the operation on all pools concurrently. Fails if it failed on any member.
+/// Runs the operation on all pools. Fails if it failed on any member.
 async fn all_pools(
+    call: &Call<'_>,
+    operation: KeyOperation,
+    key: &str,
+    relay_factor: u8,
+    local_only: bool,
+) -> Result<Vec<KeyReport>, Failure> {
+    let reports = reports(call, operation, key, relay_factor, local_only).await?;
+    match errors(&reports).as_slice() {
+        [] => Ok(reports),
+        lines => Err(Failure::internal(multi_error(lines)).with_reason(reason(&reports))),
+    }
+}
+
+/// Runs the operation on all pools concurrently.
+async fn reports(
     call: &Call<'_>,
     operation: KeyOperation,
     key: &str,
@@ -117,11 +170,7 @@ async fn all_pools(
         let pool = if is_wan { context.wan.as_ref()? } else { &context.lan };
         Some(KeyReport { wan: is_wan, datacenter, ..run(pool, operation, key, relay_factor).await })
     });
-    let reports = Vec::from_iter(futures::future::join_all(reports).await.into_iter().flatten());
-    match errors(&reports).as_slice() {
-        [] => Ok(reports),
-        lines => Err(Failure::internal(multi_error(lines)).with_reason(reason(&reports))),
-    }
+    Ok(futures::future::join_all(reports).await.into_iter().flatten().collect())
 }
 
 /// Classifies the errors of the members. Serf's protocol only has a message for them.
