@@ -15,11 +15,13 @@ use crate::input::too_many;
 use crate::output::{FORMAT_OF_JSON, pretty_json};
 
 const QUERY_FAILED: &str = "Error querying Consul agent";
+/// Attempts to read all pages while no key changes.
+const SCANS_MAX: usize = 3;
 
 const PARTIAL: Flag = Flag::new(
     "partial",
     ValueKind::Bool,
-    "Export only the keys that the token can read and that JSON can name, instead of failing.",
+    "Export what can be read instead of failing, if keys are hidden from the token, have no name in JSON, or keep changing.",
 );
 
 /// Name, help text and entry point of this command.
@@ -44,7 +46,19 @@ fn run(parsed: &Parsed) -> Outcome {
     let (prefix, options) = (super::key(prefix), query_options(parsed));
     with_agent(parsed, async |client| {
         let mut found = client.kv_scan(&prefix, None, &options).await.context(QUERY_FAILED)?;
+        for _ in 1..SCANS_MAX {
+            if found.is_mixed {
+                found = client.kv_scan(&prefix, None, &options).await.context(QUERY_FAILED)?;
+            }
+        }
         let mut gaps = Vec::new();
+        if found.is_mixed {
+            gaps.push(
+                "the keys need several pages and kept changing, so a moved key could be missing; \
+                 `consul snapshot save` has one point in time"
+                    .to_owned(),
+            );
+        }
         if found.is_filtered {
             gaps.push(format!(
                 "the token cannot read all keys with the prefix \"{prefix}\"; use one with key:read \
@@ -62,7 +76,7 @@ fn run(parsed: &Parsed) -> Outcome {
                  save` keeps them"
             ));
         }
-        let mut err = super::warning(&found);
+        let mut err = String::new();
         for gap in gaps {
             if !parsed.is_set(PARTIAL) {
                 bail!(

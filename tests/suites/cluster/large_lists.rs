@@ -161,3 +161,49 @@ fn replication_divides_a_write_that_exceeds_a_response() {
         is_complete.then_some(()).ok_or_else(|| response.text())
     });
 }
+
+/// Starts an agent of which a list needs two pages, and whose index grows with its first `changes`
+/// requests.
+fn changing_pages(changes: u64) -> std::net::SocketAddr {
+    use std::io::{BufRead as _, Write as _};
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    std::thread::spawn(move || {
+        for (count, stream) in (1..).zip(listener.incoming().flatten()) {
+            let head = std::io::BufReader::new(&stream).lines().map_while(Result::ok);
+            let head = String::from_iter(head.take_while(|it| !it.is_empty()));
+            let limit = head.split("limit=").nth(1).and_then(|it| it.split(['&', ' ']).next());
+            let rows =
+                if head.contains("after=") { 1 } else { limit.map_or(0, |it| it.parse().unwrap()) };
+            let body =
+                Value::from_iter((0..rows).map(|at| json!({"Key": format!("{count}/{at}")})))
+                    .to_string();
+            let status = if limit.is_some() {
+                "200 OK"
+            } else {
+                "500 Error\r\nx-concord-error-reason: response-too-large"
+            };
+            let (index, length) = (changes.min(count), body.len());
+            let response = format!(
+                "HTTP/1.1 {status}\r\nX-Consul-Index: {index}\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{body}"
+            );
+            drop((&stream).write_all(response.as_bytes()));
+        }
+    });
+    address
+}
+
+#[test]
+fn an_export_in_pages_is_from_one_point_in_time() {
+    let agent = Agent::server(&Program::ours(), &[]);
+    let export = |changes, flags: &[&str]| {
+        let address = format!("-http-addr={}", changing_pages(changes));
+        let output = agent.command(&[&["kv", "export", "-token=a", &address], flags].concat());
+        (output.status.code(), String::from_utf8(output.stderr).unwrap())
+    };
+    assert_eq!(export(3, &[]), (Some(0), String::new()));
+    for (flags, code) in [(&[][..], 1), (&["-partial"], 0)] {
+        let (found, errors) = export(100, flags);
+        assert!(found == Some(code) && errors.contains("kept changing"), "{errors}");
+    }
+}
