@@ -392,3 +392,41 @@ fn revocations_pass_an_exhausted_rate_limit() {
         until(other, GLOBAL, ("PUT", "/v1/kv/a"), 403, "ACL not found");
     }
 }
+
+#[test]
+fn a_new_primary_destroys_no_local_entries_until_that_is_accepted() {
+    let entry = |name: &str| json!({"Kind": "service-defaults", "Name": name}).to_string();
+    let source = Agent::server(&Program::ours(), &["-datacenter=dc1"]);
+    source.put("/v1/config", &entry("shared"));
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("primary.hcl");
+    let (settings, join) = (
+        format!("-config-file={}", file.display()),
+        format!("-retry-join-wan={}", source.address()),
+    );
+    let with_entry = |datacenter: &str, name| {
+        std::fs::write(&file, "log_level = \"info\"").unwrap();
+        let mut agent = Agent::server(
+            &Program::ours(),
+            &[&format!("-datacenter={datacenter}"), &settings, &join],
+        );
+        agent.put("/v1/config", &entry(name));
+        agent.terminate();
+        std::fs::write(&file, "primary_datacenter = \"dc1\"").unwrap();
+        agent.restart();
+        agent.wait_for_leader();
+        agent
+    };
+    let (with_own, with_same) = (with_entry("dc2", "own"), with_entry("dc3", "shared"));
+    source.put("/v1/config", &entry("later"));
+    let [own, later] = ["own", "later"].map(|name| format!("/v1/config/service-defaults/{name}"));
+    until(&with_same, "", ("GET", &later), 200, "");
+    eventually("the pause", TIMEOUT, || {
+        assert_ne!(send_request(&with_own, "", ("GET", &own), "").0, 404);
+        let rendered = with_own.output_of(&["operator", "replication"]);
+        if rendered.contains("service-defaults/own") { Ok(()) } else { Err(rendered) }
+    });
+    drop(with_own.output_of(&["operator", "replication", "-accept-source=dc1"]));
+    until(&with_own, "", ("GET", &later), 200, "");
+    until(&with_own, "", ("GET", &own), 404, "");
+}

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use backend::tokens::now;
 use config::{Config, DownPolicy};
-use model::{DataId, Key, ReplicationProgress};
+use model::{DataId, Key, ReplicationProgress, Timestamp};
 use parking_lot::Mutex;
 use rpc::limits;
 use server::replication::{Primary, ReplicatedKind};
@@ -98,11 +98,16 @@ impl Replicator {
     /// dropped.
     #[must_use = "the leadership ends with it"]
     pub fn begin(&self) -> ReplicationGuard<'_> {
+        self.start_again();
+        ReplicationGuard(self)
+    }
+
+    /// Records that nothing is known to be current, as after a restore.
+    pub fn start_again(&self) {
         self.started.store(now().0, Ordering::Relaxed);
         for copy in &self.all {
-            self.change(copy, |_| {});
+            self.change(copy, |state| state.last_success = Timestamp::default());
         }
-        ReplicationGuard(self)
     }
 
     /// Records that the replica includes all changes up to an index of its source.

@@ -139,6 +139,7 @@ async fn lead(context: &LeaderContext) {
             _ = changes.next() => next_pass = Instant::now(),
             // The restored state does not contain the current members.
             () = context.raft.restored() => {
+                context.local.replicator().start_again();
                 user_event::announce_restore(&context.lan).await;
                 report_invalid_rows(context);
                 members.recheck_all();

@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use backend::tokens::now;
 use futures::StreamExt as _;
-use model::Key;
+use model::{DataId, Key};
 use rpc::limits;
 use server::operation;
 use server::replication::{self, Changes, DeletionCursor, Progress, ReplicatedKind, SourceChanges};
 use server::request::{Consistency, ErrorKind, ReadOptions, RequestError};
-use state::{Command, Outcome};
+use state::{Command, Outcome, View};
 use tokio::time::{Instant, sleep};
 
 use super::context::LeaderContext;
@@ -91,7 +91,11 @@ async fn run_replication(context: &LeaderContext, copy: &(ReplicatedKind, String
     let mut started_after = None;
     loop {
         let began = Instant::now();
-        let started = Box::pin(start_keys(context, copy, &mut started_after)).await;
+        let started = Box::pin(async {
+            check_own_objects(context, &copy.1).await?;
+            start_keys(context, copy, &mut started_after).await
+        })
+        .await;
         let pause =
             if started.is_ok() { Duration::ZERO } else { began.elapsed() * COMPARISON_PAUSE };
         if state.is_over(context, copy) {
@@ -120,6 +124,62 @@ async fn run_replication(context: &LeaderContext, copy: &(ReplicatedKind, String
                 sleep(pause.clamp(limits::COPY_RETRY, limits::COPY_WAIT * 6)).await;
             }
         }
+    }
+}
+
+/// Fails if the first replication from a primary datacenter would destroy the only copy of an ACL
+/// object or config entry. The first task that passes records the identity of the source, so each
+/// of them checks all kinds.
+async fn check_own_objects(context: &LeaderContext, source: &str) -> Result<(), RequestError> {
+    let replicator = context.local.replicator();
+    let mut own = BTreeSet::new();
+    for copy in replicator.all.iter().filter(|(_, from)| from == source) {
+        let mut position = Default::default();
+        loop {
+            {
+                let view = context.raft.reader().load();
+                if view.data_id(source) != DataId::default() {
+                    return Ok(());
+                }
+                if !may_have_own(&view, &copy.0) {
+                    break;
+                }
+            }
+            let (_, mut changes) = fetch(context, copy, position, 0).await?;
+            replicator.seen_ids.lock().insert(source.to_owned(), changes.progress.data);
+            // An ACL object with an ID of the source is an older copy.
+            changes.written.retain(|_| copy.0 == ReplicatedKind::ConfigEntries);
+            let found = replication::replaced(&context.raft.reader().load(), &copy.0, &changes);
+            own.extend(found.iter().map(|key| format!("{} {key}", copy.0.name())));
+            if changes.is_all {
+                break;
+            }
+            position = (changes.progress, changes.next, changes.deletions);
+        }
+    }
+    let Some(example) = own.first() else { return Ok(()) };
+    let text = format!(
+        "replication has not started, because {} local ACL objects and config entries are missing \
+         or different in {source}, such as {example}: remove primary_datacenter to keep them, or \
+         discard them with `consul operator replication -accept-source={source}`",
+        own.len()
+    );
+    Err(RequestError::new(ErrorKind::BadRequest, text))
+}
+
+/// Returns whether a view has global data of a kind that is not built in.
+fn may_have_own(view: &View, of: &ReplicatedKind) -> bool {
+    let built_in = [model::MANAGEMENT_POLICY_ID, model::READ_ONLY_POLICY_ID];
+    match of {
+        ReplicatedKind::Policies => {
+            view.acl_policies().any(|it| !built_in.contains(&it.id.as_str()))
+        }
+        ReplicatedKind::Roles => view.acl_roles().next().is_some(),
+        ReplicatedKind::Tokens => {
+            view.acl_tokens().any(|it| !it.local && it.accessor_id != model::ANONYMOUS_ACCESSOR)
+        }
+        ReplicatedKind::ConfigEntries => view.config_entries().next().is_some(),
+        ReplicatedKind::Keys(_) => false,
     }
 }
 
