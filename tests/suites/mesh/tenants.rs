@@ -222,10 +222,16 @@ fn the_name_of_one_service_does_not_close_a_terminating_gateway() {
     let address = agent.address().port(8445).to_string();
     let flags = ["-gateway", "terminating", "-register", "-service", "exit", "-address", &address];
     let gateway = RunningEnvoy::start_as(&agent, &flags, 19000, dir.path());
-    register(&agent, "web", 81, 21001, &[("db", 9001)]);
-    let _web = RunningEnvoy::start(&agent, "web", 19001, dir.path());
+    register(&agent, "web", 81, 21001, &[("db", 9001), ("v1.db", 9002)]);
+    let web = RunningEnvoy::start(&agent, "web", 19001, dir.path());
     eventually("web reaches db", TIMEOUT, || {
         connect(agent.address().port(9001)).map_err(|error| format!("{error}\n{}", gateway.log()))
+    });
+    // The subset has the same server name, but not the certificate of `v1.db`.
+    eventually("the call fails", TIMEOUT, || {
+        assert!(connect(agent.address().port(9002)).is_err());
+        let calls = web.metric("listener.*9002.downstream_cx_total")?;
+        if calls > 0 { Ok(()) } else { Err(web.log()) }
     });
 }
 
