@@ -291,15 +291,7 @@ async fn reload(
     parts.notifier.reloaded();
     parts.reload_report.send_replace(settings.report(reloaded.as_ref().err()));
     reloaded.map_err(|error| format!("{error:#}"))?;
-    let overridden = parts.tokens.overridden();
-    for key in &overridden {
-        tracing::warn!(
-            target: "agent::agent",
-            key,
-            "Setting changed, but the token from `consul acl set-agent-token` takes precedence"
-        );
-    }
-    Ok(Reloaded { needs_restart: settings.pending.clone(), overridden })
+    Ok(Reloaded { needs_restart: settings.pending.clone() })
 }
 
 /// Reloads the configuration and applies the settings that can change at run time. The log names

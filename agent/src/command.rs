@@ -84,6 +84,7 @@ fn workers(server: bool) -> usize {
 /// Prepares the start of the agent: data directory, node ID, banner, log and runtime.
 fn prepare(mut loaded: Loaded) -> Result<(Loaded, Runtime)> {
     crate::memory::configure_allocator();
+    local::process_group::enable_guard(cli::guard::command());
     let config = &mut loaded.config;
     if let Some(dir) = &config.data_dir {
         create_private(dir)?;

@@ -597,7 +597,8 @@ fn start_interfaces(
 ) -> Result<Arc<dns_server::Current>> {
     let audit =
         config.audit.as_ref().map(Audit::open).transpose().context("cannot open the audit log")?;
-    let policy = http_api::Policy::new(&config.http, config.acl.default_allow)?;
+    let policy =
+        http_api::Policy::new(&config.http, config.acl.default_allow)?.with_own_names(config);
     let dns_handler = dns_server::server_of(config, backend.clone(), acl_resolver.shared_tokens());
     let dns_handler = Arc::new(dns_server::Current::from_pointee(dns_handler));
     let state = Arc::new(HttpState {

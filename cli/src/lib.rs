@@ -34,6 +34,7 @@ mod entrypoint;
 mod event;
 mod exec;
 pub mod flags;
+pub mod guard;
 mod history;
 mod info;
 mod input;
@@ -60,6 +61,7 @@ mod reload;
 mod rtt;
 mod services;
 mod session;
+mod signals;
 mod snapshot;
 pub mod sources;
 mod suggest;
@@ -254,6 +256,9 @@ pub fn run(words: &[String], start: StartAgent) -> ExitCode {
         .is_some_and(|program| std::path::Path::new(&program).ends_with(node_proxy::plugin::NAME))
     {
         return node_proxy::plugin::program::run();
+    }
+    if let Some((_, pipes)) = words.split_first().filter(|(first, _)| *first == guard::ARGUMENT) {
+        return guard::run(pipes);
     }
     // Such a variable would count as unset, and with it a token, a CA or the whole configuration.
     let mut unreadable = std::env::vars_os().filter(|(_, value)| value.to_str().is_none());

@@ -1,34 +1,24 @@
 //! `consul lock`: runs a program while a lock or a place in a semaphore is held.
 //!
 //! The child and the processes that it has started receive SIGTERM when the lock is lost or this
-//! command stops, and are killed if they do not exit in time.
+//! command ends in any way, and are killed if they do not exit in time. `guard` does that.
 
-use std::process::{ExitStatus, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use client::{Client, Contender, LockError, LockOptions, os_error_text};
-use model::parse_nanos;
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
-use tokio::process::{Child, Command as Program};
-use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep};
+use client::{Client, Contender, LockError, LockOptions};
+use local::watch::handler::shell;
+use model::{parse_nanos, program_of};
+use tokio::process::Command as Program;
+use tokio::time::sleep;
 
 use crate::command::{Command, DATACENTER, Outcome, Report, Run, SharedFlags};
 use crate::connect::with_agent;
 use crate::descendants::Descendants;
 use crate::flags::{Flag, Parsed, ValueKind};
-
-/// Time for the program to exit after SIGTERM.
-const GRACE: Duration = Duration::from_secs(5);
-
-/// Interval for checking whether the processes have exited after a signal.
-const EXIT_INTERVAL: Duration = Duration::from_millis(50);
-
-/// Minimum time between two searches for orphans that have exited.
-const REAP_INTERVAL: Duration = Duration::from_secs(1);
+use crate::guard::{Ending, Guarded, failure_of};
+use crate::signals::{Signals, is_stop};
 
 /// Delay before the lock is checked again after an error.
 const MONITOR_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -71,9 +61,10 @@ pub const COMMAND: Command = Command {
     usage: "[options] PREFIX CHILD...",
     about: "Acquires the lock PREFIX/.lock, runs CHILD, and releases the lock when CHILD exits. \
             With -n, the lock acts as a semaphore that allows up to that many holders at a time. \
-            If the lock is lost or this command is interrupted, CHILD receives SIGTERM and has \
-            five seconds to exit. CHILD runs with CONSUL_LOCK_HELD=true in its environment. The \
-            exit status is 1 if the lock is lost or CHILD cannot be started.\n\n\
+            If the lock is lost or this command is interrupted or killed, CHILD and its children \
+            receive SIGTERM and have five seconds to exit. CHILD runs with CONSUL_LOCK_HELD=true \
+            and CONSUL_LOCK_FENCING_TOKEN in its environment. The exit status is 1 if the lock is \
+            lost or CHILD cannot be started.\n\n\
             `consul session list` shows who holds a lock, and `consul session destroy` frees it.",
     flags: &[
         CHILD_EXIT_CODE,
@@ -101,13 +92,6 @@ struct Job {
     is_verbose: bool,
 }
 
-/// Why waiting ended.
-enum WaitOutcome {
-    Child(std::io::Result<ExitStatus>),
-    Lost,
-    Stop,
-}
-
 fn run(parsed: &Parsed) -> Outcome {
     let job = Job::read(parsed)?;
     with_agent(parsed, async |client| job.run(&client).await)
@@ -131,8 +115,9 @@ impl Job {
             Some(text) => Some(timeout(text)?),
             None => None,
         };
+        // Others can read the name of the session, and an argument can be a password.
         let name = parsed.text(NAME).map_or_else(
-            || format!("Consul lock for '{}' at '{prefix}'", child.join(" ")),
+            || format!("Consul lock for '{}' at '{prefix}'", program_of(&child.join(" "))),
             str::to_owned,
         );
         let retries = parsed
@@ -192,7 +177,7 @@ impl Job {
             () = signals.stop_signal() => Err(anyhow!(gave_up)),
         };
         let outcome = match acquired {
-            Ok(()) => self.hold(&contender, &mut signals).await,
+            Ok(fencing_token) => self.hold(&contender, fencing_token, &mut signals).await,
             Err(error) => Err(error),
         };
         if let Err(error) = contender.release().await {
@@ -209,48 +194,68 @@ impl Job {
     }
 
     /// Runs the child while the lock is held.
-    async fn hold(&self, contender: &Contender, signals: &mut Signals) -> Outcome {
+    async fn hold(
+        &self,
+        contender: &Contender,
+        fencing_token: u64,
+        signals: &mut Signals,
+    ) -> Outcome {
         self.print_verbose("Starting handler");
+        // If the guard is killed, its processes become children of this one.
         let descendants = Descendants::adopt();
-        let mut child = match self.program().spawn() {
-            Ok(child) => child,
-            Err(error) => {
-                let name = if self.is_shell { shell() } else { self.child[0].clone() };
-                let text = format!("Error starting handler: {name}: {}\n", os_error_text(&error));
-                return Ok(self.not_run(text));
-            }
-        };
-        let pid = pid_of(&child);
-        let ended = tokio::select! {
-            status = wait(&mut child, &descendants) => WaitOutcome::Child(status),
-            () = contender.lost() => WaitOutcome::Lost,
-            () = signals.forward_until_stop(pid) => WaitOutcome::Stop,
-        };
-        let is_lost = matches!(ended, WaitOutcome::Lost);
-        let status = match ended {
-            WaitOutcome::Child(Ok(status)) if status.code().is_some() => Ok(status),
-            // A shell that a signal has killed leaves its command running.
-            WaitOutcome::Child(_) => end(&mut child, &descendants).await,
-            WaitOutcome::Lost => {
-                self.print_verbose("Lock lost, killing child");
-                end(&mut child, &descendants).await
-            }
-            WaitOutcome::Stop => {
-                self.print_verbose("Shutdown triggered, killing child");
-                end(&mut child, &descendants).await
-            }
-        };
-        self.print_verbose("Child terminated, releasing lock");
-        match status {
-            Ok(_) if is_lost => {
-                Ok(self.not_run("The lock was lost, so the child was stopped\n".to_owned()))
-            }
-            Ok(status) if status.success() => Ok(Report::silent()),
-            Ok(status) => {
-                Ok(self.child_failed(format!("Error running handler: {}\n", describe(status))))
-            }
-            Err(error) => Ok(self.not_run(format!("Error running handler: {error}\n"))),
+        if !descendants.is_complete() {
+            eprintln!("Warning: cannot track processes that the child detaches on this system");
         }
+        let words = if self.is_shell { shell(&self.child.join(" ")) } else { self.child.clone() };
+        let mut valid_until = contender.valid_until();
+        let deadline = *valid_until.borrow_and_update();
+        let prepare = |program: &mut Program| self.prepare(program, fencing_token);
+        let mut child = match Guarded::start(&words, Some(deadline), prepare).await {
+            Ok(child) => child,
+            Err(error) => return Ok(self.not_run(format!("Error starting handler: {error:#}\n"))),
+        };
+        let mut lost = std::pin::pin!(contender.lost());
+        let ending = loop {
+            tokio::select! {
+                biased;
+                came = signals.next() => {
+                    child.signal(came).await;
+                    if is_stop(came) {
+                        self.print_verbose("Shutdown triggered, killing child");
+                        let ending = child.end().await;
+                        // The child may have exited on the same signal, and left others running.
+                        descendants.end(&mut child.guard).await?;
+                        break ending;
+                    }
+                }
+                ending = child.wait() => break ending,
+                () = &mut lost => {
+                    self.print_verbose("Lock lost, killing child");
+                    let ending = child.end().await;
+                    break if matches!(ending, Ending::Exited(_)) { Ending::Expired } else { ending };
+                }
+                Ok(()) = valid_until.changed() => {
+                    let deadline = *valid_until.borrow_and_update();
+                    child.extend(deadline).await;
+                }
+            }
+        };
+        if matches!(ending, Ending::Failed(_)) {
+            descendants.end(&mut child.guard).await?;
+        }
+        self.print_verbose("Child terminated, releasing lock");
+        Ok(match ending {
+            Ending::Exited(status) => failure_of(status).map_or_else(Report::silent, |failure| {
+                self.child_failed(format!("Error running handler: {failure}\n"))
+            }),
+            Ending::Expired => {
+                self.not_run("The lock was lost, so the child was stopped\n".to_owned())
+            }
+            Ending::NotStarted(cause) => {
+                self.not_run(format!("Error starting handler: {}: {cause}\n", words[0]))
+            }
+            Ending::Failed(cause) => self.not_run(format!("Error running handler: {cause}\n")),
+        })
     }
 
     /// Reports that the child has not run to its end under the lock, which is always a failure.
@@ -267,29 +272,13 @@ impl Job {
         }
     }
 
-    fn program(&self) -> Program {
-        let mut program = if self.is_shell {
-            let mut program = Program::new(shell());
-            program.arg("-c").arg(self.child.join(" "));
-            program
-        } else {
-            let mut program = Program::new(&self.child[0]);
-            program.args(&self.child[1..]);
-            program
-        };
-        program.env("CONSUL_LOCK_HELD", "true").kill_on_drop(true);
+    fn prepare(&self, program: &mut Program, fencing_token: u64) {
+        program.env("CONSUL_LOCK_HELD", "true");
+        program.env("CONSUL_LOCK_FENCING_TOKEN", fencing_token.to_string());
         if !self.passes_stdin {
             program.stdin(Stdio::null());
         }
-        program
     }
-}
-
-fn shell() -> String {
-    std::env::var("SHELL")
-        .ok()
-        .filter(|shell| !shell.is_empty())
-        .unwrap_or_else(|| "/bin/sh".to_owned())
 }
 
 fn timeout(text: &str) -> Result<Duration> {
@@ -304,123 +293,5 @@ async fn expired(timeout: Option<Duration>) {
     match timeout {
         Some(timeout) => sleep(timeout).await,
         None => std::future::pending().await,
-    }
-}
-
-/// Ends the child and all processes that it has started: with SIGTERM, and later with SIGKILL.
-pub(crate) async fn end(
-    child: &mut Child,
-    descendants: &Descendants,
-) -> std::io::Result<ExitStatus> {
-    let started = Instant::now();
-    let mut signal = Some(Signal::SIGTERM);
-    let mut left = Vec::new();
-    loop {
-        let status = child.try_wait()?;
-        left = descendants.reap_and_list(pid_of(child), &left);
-        if let Some(status) = status.filter(|_| left.is_empty()) {
-            return Ok(status);
-        }
-        for pid in &left {
-            // It may have exited in the meantime.
-            let _ = kill(*pid, signal);
-        }
-        if signal == Some(Signal::SIGKILL) && started.elapsed() >= GRACE * 2 {
-            let left: Vec<String> = left.iter().map(Pid::to_string).collect();
-            let text = format!("cannot kill the processes {}; stop them by hand", left.join(", "));
-            return Err(std::io::Error::other(text));
-        }
-        sleep(EXIT_INTERVAL).await;
-        signal = (started.elapsed() >= GRACE).then_some(Signal::SIGKILL);
-    }
-}
-
-/// Waits for the child, and removes the orphans that exit before it.
-async fn wait(child: &mut Child, descendants: &Descendants) -> std::io::Result<ExitStatus> {
-    let mut exits = signal(SignalKind::child())?;
-    loop {
-        descendants.reap_and_list(pid_of(child), &[]);
-        tokio::select! {
-            status = child.wait() => return status,
-            _ = async { tokio::join!(exits.recv(), sleep(REAP_INTERVAL)) } => {}
-        }
-    }
-}
-
-/// Returns the process ID of the child, unless it has ended and was waited for.
-fn pid_of(child: &Child) -> Option<Pid> {
-    child.id().and_then(|pid| i32::try_from(pid).ok()).map(Pid::from_raw)
-}
-
-fn describe(status: ExitStatus) -> String {
-    use std::os::unix::process::ExitStatusExt as _;
-    match (status.code(), status.signal()) {
-        (Some(code), _) => format!("exit status {code}"),
-        (None, Some(number)) => match Signal::try_from(number) {
-            Ok(signal) => format!("signal: {signal}"),
-            Err(_) => format!("signal: {number}"),
-        },
-        (None, None) => status.to_string(),
-    }
-}
-
-/// Signals to this command, in the order in which they came.
-struct Signals(mpsc::UnboundedReceiver<Signal>);
-
-impl Signals {
-    fn listen() -> std::io::Result<Self> {
-        const ALL: [Signal; 16] = [
-            Signal::SIGABRT,
-            Signal::SIGALRM,
-            Signal::SIGIO,
-            Signal::SIGPROF,
-            Signal::SIGSYS,
-            Signal::SIGTRAP,
-            Signal::SIGVTALRM,
-            Signal::SIGXCPU,
-            Signal::SIGXFSZ,
-            Signal::SIGHUP,
-            Signal::SIGINT,
-            Signal::SIGQUIT,
-            Signal::SIGTERM,
-            Signal::SIGUSR1,
-            Signal::SIGUSR2,
-            Signal::SIGWINCH,
-        ];
-        let (sender, receiver) = mpsc::unbounded_channel();
-        let mut streams = Vec::new();
-        for &kind in ALL.iter().chain(platform::OTHER_FATAL_SIGNALS) {
-            streams.push((signal(SignalKind::from_raw(kind as i32))?, kind));
-        }
-        // Real-time signals would end this process too. Emulators reserve some of them.
-        for number in platform::real_time_signals() {
-            streams.extend(signal(SignalKind::from_raw(number)).map(|it| (it, Signal::SIGTERM)));
-        }
-        for (mut stream, kind) in streams {
-            let sender = sender.clone();
-            tokio::spawn(async move {
-                while stream.recv().await.is_some() && sender.send(kind).is_ok() {}
-            });
-        }
-        Ok(Self(receiver))
-    }
-
-    /// Waits for a termination signal. Other signals are ignored until the child has started.
-    async fn stop_signal(&mut self) {
-        self.forward_until_stop(None).await;
-    }
-
-    /// Passes signals on to the child until one means the end.
-    async fn forward_until_stop(&mut self, pid: Option<Pid>) {
-        while let Some(came) = self.0.recv().await {
-            if let Some(pid) = pid {
-                // It may have exited in the meantime.
-                let _ = kill(pid, came);
-            }
-            if matches!(came, Signal::SIGINT | Signal::SIGTERM) {
-                return;
-            }
-        }
-        std::future::pending::<()>().await;
     }
 }

@@ -48,7 +48,7 @@ fn reload_at(path: &str) -> Result<Reloaded> {
     result.map_err(anyhow::Error::msg)
 }
 
-fn report(Reloaded { needs_restart, overridden }: &Reloaded) -> Outcome {
+fn report(Reloaded { needs_restart }: &Reloaded) -> Outcome {
     let names = Vec::from_iter(needs_restart.iter().map(|setting| {
         format!(
             "{}{}",
@@ -60,14 +60,6 @@ fn report(Reloaded { needs_restart, overridden }: &Reloaded) -> Outcome {
         "these changed settings are not in force until you restart the agent: {}",
         names.join(", ")
     );
-    if !overridden.is_empty() {
-        let also = if names.is_empty() { String::new() } else { format!(". Also, {pending}") };
-        bail!(
-            "Error reloading: {} is not in force, because a token from `consul acl set-agent-token` \
-             takes precedence; set the new token with that command{also}",
-            overridden.join(", ")
-        );
-    }
     if needs_restart.iter().any(|setting| setting.protects_access) {
         bail!("Error reloading: {pending}. All other settings were applied");
     }

@@ -1,17 +1,14 @@
 //! `consul watch`.
 
-use std::process::Stdio;
-
 use anyhow::{Context as _, Result, bail};
 use local::watch::{Change, Follower, Watch, handler, parse, run};
 use serde_json::{Map, Value};
-use tokio::process::Child;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::command::{Command, DATACENTER, Outcome, Report, Run, STALE, SharedFlags, usage_error};
 use super::connect::with_agent;
-use super::descendants::Descendants;
 use super::flags::{Flag, Parsed, ValueKind};
+use super::guard::{Ending, Guarded, failure_of};
 use super::output::{FORMAT_OF_JSON, is_json};
 
 const FILTER: Flag = Flag::new(
@@ -125,10 +122,10 @@ fn run(parsed: &Parsed) -> Outcome {
             _ = interrupt.recv() => {}
             _ = terminate.recv() => {}
         }
-        if let Some(handler) = &mut running {
-            // Adoption only starts now, so that the daemons of earlier handlers keep running.
-            let ended = super::lock::end(handler, &Descendants::adopt()).await;
-            ended.context("Error stopping handler")?;
+        if let Some(handler) = &mut running
+            && let Ending::Failed(cause) = handler.end().await
+        {
+            bail!("Error stopping handler: {cause}");
         }
         Ok(Report::silent())
     })
@@ -183,15 +180,20 @@ fn printed(change: &Change) -> Outcome {
     Ok(Report { out: bytes, ..Report::default() })
 }
 
-async fn run_handler(child: &[String], change: &Change, running: &mut Option<Child>) -> Result<()> {
+async fn run_handler(
+    child: &[String],
+    change: &Change,
+    running: &mut Option<Guarded>,
+) -> Result<()> {
     let failed = "Error executing handler";
-    let mut command = handler::command(child, change.index);
-    command.stdout(Stdio::inherit()).stderr(Stdio::inherit());
-    let started = handler::feed(command, change.body.clone()).context(failed)?;
-    let status = running.insert(started).wait().await.context(failed)?;
-    match status.code() {
-        Some(0) => Ok(()),
-        Some(code) => bail!("{failed}: exit status {code}"),
-        None => bail!("{failed}: ended by a signal"),
-    }
+    let started = Guarded::start(child, None, |command| handler::prepare(command, change.index));
+    let program = running.insert(started.await.context(failed)?);
+    handler::feed(&mut program.guard, change.body.clone());
+    let failure = match program.wait().await {
+        Ending::Exited(status) => failure_of(status),
+        Ending::NotStarted(cause) | Ending::Failed(cause) => Some(cause),
+        Ending::Expired => None,
+    };
+    *running = None;
+    failure.map_or(Ok(()), |failure| bail!("{failed}: {failure}"))
 }

@@ -59,3 +59,45 @@ fn a_certificate_of_version_1_works_unverified_and_errors_name_the_remedy() {
         assert!(output.status.success() == is_valid && text.contains("-extfile"), "{output:?}");
     }
 }
+
+#[test]
+fn only_a_changed_registration_is_written_to_the_log() {
+    let agent = Agent::server(&Program::ours(), &["-node=n1"]);
+    agent.wait_until_registered("n1");
+    let register = |tag: &str| {
+        let service = json!({"Name": "web", "Tags": [tag], "Check": {"TTL": "1h"}});
+        agent.put("/v1/agent/service/register", &service.to_string());
+    };
+    let until_tagged = |tag: &str| {
+        eventually("the tag", LIMIT, || {
+            let checks = agent.get_json("/v1/health/checks/web");
+            if checks[0]["ServiceTags"][0] == tag { Ok(()) } else { Err(checks.to_string()) }
+        });
+    };
+    let index = || {
+        agent.request("DELETE", "/v1/kv/mark", b"").expect("a response");
+        agent.put("/v1/kv/mark", "");
+        agent.get_json("/v1/kv/mark")[0]["ModifyIndex"].as_u64().expect("an index")
+    };
+    register("old");
+    until_tagged("old");
+    let before = index();
+    (0..50).for_each(|_| register("old"));
+    // The server also writes on its own, such as coordinates.
+    assert!(index() - before < 20);
+    register("new");
+    until_tagged("new");
+}
+
+#[test]
+fn a_ttl_expires_again_after_a_late_heartbeat() {
+    let agent = Agent::server(&Program::ours(), &[]);
+    agent.put("/v1/agent/check/register", r#"{"Name": "ttl", "TTL": "200ms"}"#);
+    for note in ["first", "second"] {
+        agent.put(&format!("/v1/agent/check/pass/ttl?note={note}"), "");
+        eventually("the expiration", Duration::from_secs(20), || {
+            let check = agent.get_json("/v1/agent/checks")["ttl"].take();
+            if check["Status"] == "critical" { Ok(()) } else { Err(check.to_string()) }
+        });
+    }
+}

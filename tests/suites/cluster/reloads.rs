@@ -84,7 +84,7 @@ fn a_reload_names_pending_settings_and_fails_while_one_protects_access() {
 }
 
 #[test]
-fn a_reload_fails_while_a_token_from_the_api_hides_a_changed_one() {
+fn a_changed_token_replaces_the_one_from_the_api() {
     let acl = |token: &str| {
         let tokens = json!({"initial_management": "root", "default": token});
         json!({"acl": {"enabled": true, "default_policy": "allow", "tokens": tokens}})
@@ -92,12 +92,17 @@ fn a_reload_fails_while_a_token_from_the_api_hides_a_changed_one() {
     let server = Configured::start(|_| acl("anonymous"));
     let body = br#"{"Token":"root"}"#;
     server.agent.request_with_retry("PUT", "/v1/agent/token/default", body);
+    let is_root = || server.agent.get_json("/v1/acl/token/self")["SecretID"] == "root";
     assert_eq!(server.reload(&acl("anonymous")), (Some(0), String::new()));
-    for _ in 0..2 {
-        let (code, errors) = server.reload(&acl("weak"));
-        assert!(code == Some(1) && errors.contains("acl.tokens.default"), "{code:?} {errors}");
+    assert!(is_root());
+    for token in ["", "anonymous"] {
+        assert_eq!(server.reload(&acl(token)), (Some(0), String::new()));
+        assert!(is_root());
     }
-    assert_eq!(server.reload(&acl("root")), (Some(0), String::new()));
+    let other = "5ec2e700-0000-4000-8000-000000000002";
+    server.agent.put("/v1/acl/token", &json!({"SecretID": other}).to_string());
+    assert_eq!(server.reload(&acl(other)), (Some(0), String::new()));
+    assert!(!is_root());
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //! endpoints.
 
 use std::fs;
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -109,5 +110,54 @@ fn secrets_are_in_no_log_and_in_no_description_of_the_agent() {
         |line: &&str| ["CANARY", ROOT, "pUqJrVyVRj5j"].iter().any(|secret| line.contains(secret));
     let found: Vec<&str> =
         texts.iter().flat_map(|text| text.split(['\n', ','])).filter(is_secret).collect();
+    assert!(found.is_empty(), "{found:#?}");
+}
+
+#[test]
+fn no_secret_of_a_definition_is_published_and_the_target_still_gets_it() {
+    let target = Agent::server(&Program::ours(), &[]);
+    let host = target.address().port(8500);
+    let echo = std::net::TcpListener::bind("127.0.0.1:0").expect("a socket");
+    let url = format!("http://CANARY@{}/ping?api_key=CANARY", echo.local_addr().expect("a port"));
+    std::thread::spawn(move || {
+        for stream in echo.incoming().flatten() {
+            let mut line = String::new();
+            let _ = BufReader::new(&stream).read_line(&mut line);
+            let status = if line.contains("CANARY") { 202 } else { 403 };
+            let length = line.len();
+            let _ = write!(&stream, "HTTP/1.1 {status} \r\nContent-Length: {length}\r\n\r\n{line}");
+            let _ = std::io::copy(&mut &stream, &mut std::io::sink());
+        }
+    });
+    let settings = format!(
+        r#"-hcl=enable_local_script_checks = true acl {{ tokens {{ default = "{ROOT}" }} }}
+        checks = [
+          {{ name = "echo" interval = "1s" http = "{url}" body = "CANARY" header {{ X-Id = ["CANARY"] }} }},
+          {{ name = "up" interval = "1s" http = "http://{host}/v1/status/leader?token=CANARY" }},
+          {{ name = "script" interval = "1s" args = ["echo", "--password", "CANARY"] }},
+          {{ name = "typo" interval = "1s" args = ["mysql -pCANARY"] }}]
+        watches = [{{ type = "nodes" args = ["sh", "-c", "echo --token=CANARY; exit 1"] }},
+          {{ type = "nodes" handler_type = "http"
+            http_handler_config {{ path = "http://{host}/hook/CANARY?key=CANARY" }} }}]"#
+    );
+    let agent = server(&["-log-level=trace", "-node=n1", &settings]);
+    let read = |path: &str| agent.get_json(&format!("/v1/{path}?token={ROOT}")).to_string();
+    let parts =
+        ["202 Accepted Output: GET /ping?api_key=", "200 OK", "--password", "fork/exec mysql"];
+    let health = eventually("all results", TIMEOUT, || {
+        let text = read("health/node/n1");
+        if parts.iter().all(|part| text.contains(part)) { Ok(text) } else { Err(text) }
+    });
+    let log = eventually("both watches", TIMEOUT, || {
+        let log = agent.log();
+        if log.contains("--token=") && log.contains("404 Not Found") { Ok(log) } else { Err(log) }
+    });
+    let list = format!("{} session list -token={ROOT} # CANARY", agent.program().path().display());
+    let sessions = agent.output_of(&["lock", &format!("-token={ROOT}"), "job", &list]);
+    assert!(sessions.contains("Consul lock for"), "{sessions}");
+    let history = agent.output_of(&["history", &format!("-token={ROOT}")]);
+    let texts = [health, log, sessions, history, read("agent/self"), read("agent/checks")];
+    let lines = texts.iter().flat_map(|text| text.split(['\n', ',']));
+    let found: Vec<&str> = lines.filter(|line| line.contains("CANARY")).collect();
     assert!(found.is_empty(), "{found:#?}");
 }

@@ -215,9 +215,7 @@ pub async fn text(
 /// Returns a URL for errors, which can reach callers without a token: without its password and its
 /// query.
 fn shown(url: &str) -> String {
-    let url =
-        if url.contains("://") { url } else { url.rsplit_once('@').map_or(url, |(_, host)| host) };
-    let mut url = model::without_password(url, "***");
+    let mut url = model::shown_url(url, "***");
     url.truncate(url.find('?').unwrap_or(url.len()));
     url
 }

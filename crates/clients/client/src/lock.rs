@@ -3,13 +3,16 @@
 //! A lock is a key that a session has locked. A semaphore stores a list of holders in the key
 //! `PREFIX/.lock`, which is only changed with compare-and-set. In addition, each contender has a
 //! key locked by its session, which shows that it is alive.
+//!
+//! A holder that is cut off gives up one TTL after its last renewal, and then needs time to stop
+//! its work. The session can end right after that renewal, so its lock-delay covers both.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use model::{Key, KvEntry, SessionBehavior, SessionId, format_duration};
-use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::error::Error;
@@ -28,6 +31,11 @@ const WAIT: Duration = Duration::from_secs(15);
 const DELAY_RETRY: Duration = Duration::from_secs(1);
 /// TTL of the sessions.
 const SESSION_TTL: Duration = Duration::from_secs(15);
+/// Time that a holder has to stop its work after it has lost the lock.
+pub const LOCK_STOP_TIME: Duration = Duration::from_secs(5);
+/// Lock-delay of the sessions, with a margin for killing what has not stopped in time.
+const LOCK_DELAY: Duration =
+    Duration::from_secs(SESSION_TTL.as_secs() + LOCK_STOP_TIME.as_secs() + 2);
 /// Time between renewals. The rest of the TTL must outlast the replacement of a stuck connection.
 const RENEW_INTERVAL: Duration = Duration::from_secs(5);
 /// Delay after a failed renewal.
@@ -87,6 +95,17 @@ struct Holders {
     holders: BTreeMap<String, bool>,
 }
 
+/// State of a semaphore.
+struct Semaphore {
+    list: Holders,
+    /// Sessions in the list that have ended. Their work may still be stopping.
+    ended: Vec<String>,
+    /// `ModifyIndex` of the list; 0 if it does not exist.
+    modified: u64,
+    /// Index for the next blocking query.
+    index: u64,
+}
+
 fn null_as_none<'de, D: serde::Deserializer<'de>>(
     deserializer: D,
 ) -> Result<BTreeMap<String, bool>, D::Error> {
@@ -100,8 +119,8 @@ pub struct Contender {
     client: Client,
     options: LockOptions,
     session: SessionId,
-    /// Start of the last request that created or renewed the session.
-    renewed: Mutex<Instant>,
+    /// One TTL after the start of the last request that created or renewed the session.
+    valid_until: watch::Sender<Instant>,
 }
 
 impl Client {
@@ -111,14 +130,15 @@ impl Client {
         let request = SessionRequest {
             name: options.session_name.clone(),
             ttl: format_duration(SESSION_TTL),
+            lock_delay: format_duration(LOCK_DELAY),
             // The key of a semaphore's contender must be deleted with its session; the key of a
             // lock is kept for the next holder.
             behavior: if is_semaphore { SessionBehavior::Delete } else { SessionBehavior::Release },
             ..SessionRequest::default()
         };
-        let renewed = Mutex::new(Instant::now());
+        let valid_until = watch::Sender::new(Instant::now() + SESSION_TTL);
         let session = self.session_create(&request, &options.datacenter).await?;
-        Ok(Contender { client: self.clone(), options, session, renewed })
+        Ok(Contender { client: self.clone(), options, session, valid_until })
     }
 }
 
@@ -129,13 +149,23 @@ impl Contender {
         &self.session
     }
 
+    /// Returns the time from which the lock counts as lost. Each renewal moves it.
+    #[must_use]
+    pub fn valid_until(&self) -> watch::Receiver<Instant> {
+        self.valid_until.subscribe()
+    }
+
     fn lock_key(&self) -> Key {
         let suffix = if self.is_semaphore() { "/.lock" } else { "" };
         Key::from(format!("{}{suffix}", self.options.path).as_str())
     }
 
     fn own_key(&self) -> Key {
-        Key::from(format!("{}/{}", self.options.path, self.session).as_str())
+        self.key_of(self.session.as_str())
+    }
+
+    fn key_of(&self, session: &str) -> Key {
+        Key::from(format!("{}/{session}", self.options.path).as_str())
     }
 
     fn is_semaphore(&self) -> bool {
@@ -157,9 +187,10 @@ impl Contender {
         }
     }
 
-    /// Waits until the lock is acquired. After dropping the future, call [`Self::release`], because
+    /// Waits until the lock is acquired, and returns a fencing token, which is higher than the
+    /// tokens of all earlier holders. After dropping the future, call [`Self::release`], because
     /// the lock may have been acquired.
-    pub async fn acquire(&self) -> Result<(), LockError> {
+    pub async fn acquire(&self) -> Result<u64, LockError> {
         tokio::select! {
             held = async { if self.is_semaphore() { self.acquire_slot().await } else { self.acquire_lock().await } } => held,
             () = self.renew() => Err(LockError::SessionLost),
@@ -176,10 +207,9 @@ impl Contender {
 
     /// Renews the session. Returns when it is lost.
     async fn renew(&self) {
-        let last_renewal = || self.renewed.lock();
-        let mut delay = RENEW_INTERVAL.saturating_sub(last_renewal().elapsed());
+        let remaining = || self.valid_until.borrow().saturating_duration_since(Instant::now());
+        let mut delay = (remaining() + RENEW_INTERVAL).saturating_sub(SESSION_TTL);
         loop {
-            let renewed = *last_renewal();
             let renewal = async {
                 sleep(delay).await;
                 (
@@ -188,20 +218,21 @@ impl Contender {
                 )
             };
             // The session may expire while a renewal gets no response.
-            let Ok((asked, response)) =
-                tokio::time::timeout(SESSION_TTL.saturating_sub(renewed.elapsed()), renewal).await
-            else {
+            let Ok((asked, response)) = tokio::time::timeout(remaining(), renewal).await else {
                 return;
             };
             match response {
-                Ok(Some(_)) => (*last_renewal(), delay) = (asked, RENEW_INTERVAL),
+                Ok(Some(_)) => {
+                    self.valid_until.send_replace(asked + SESSION_TTL);
+                    delay = RENEW_INTERVAL;
+                }
                 Ok(None) => return,
                 Err(_) => delay = RENEW_RETRY,
             }
         }
     }
 
-    async fn acquire_lock(&self) -> Result<(), LockError> {
+    async fn acquire_lock(&self) -> Result<u64, LockError> {
         let key = self.lock_key();
         let mut index = 0;
         loop {
@@ -209,7 +240,7 @@ impl Contender {
             if let Some(entry) = &seen.rows {
                 check_lock(entry)?;
                 if entry.session == self.session {
-                    return Ok(());
+                    return Ok(entry.modify_index);
                 }
                 if !entry.session.is_empty() {
                     index = seen.index;
@@ -219,7 +250,7 @@ impl Contender {
             index = 0;
             let condition = Condition::Acquire(self.session.clone());
             if self.client.kv_put(&key, "", &self.put_options(condition)).await? {
-                return Ok(());
+                continue;
             }
             let now = self.client.kv_get(&key, &self.read_options(0, false)).await?;
             if now.rows.is_none_or(|entry| entry.session.is_empty()) {
@@ -228,48 +259,74 @@ impl Contender {
         }
     }
 
-    async fn acquire_slot(&self) -> Result<(), LockError> {
+    async fn acquire_slot(&self) -> Result<u64, LockError> {
         self.contenders(0, false).await?;
-        let condition = Condition::Acquire(self.session.clone());
-        if !self.client.kv_put(&self.own_key(), "", &self.put_options(condition)).await? {
-            return Err(LockError::SessionLost);
-        }
+        self.lock_own_key("").await?;
         let mut index = 0;
         loop {
-            let (mut holders, modified, seen) = self.contenders(index, false).await?;
-            if holders.holders.contains_key(self.session.as_str()) {
-                return Ok(());
+            let mut seen = self.contenders(index, false).await?;
+            if seen.list.holders.contains_key(self.session.as_str()) {
+                break;
             }
-            if holders.holders.len() as u64 >= self.options.limit {
-                index = seen;
-                continue;
-            }
+            let is_delayed = self.remove_ended(&mut seen).await?;
             index = 0;
-            holders.holders.insert(self.session.to_string(), true);
-            if self.write_holders(&holders, modified).await? {
-                return Ok(());
+            if (seen.list.holders.len() as u64) < self.options.limit {
+                seen.list.holders.insert(self.session.to_string(), true);
+                if self.write_holders(&seen.list, seen.modified).await? {
+                    break;
+                }
+            } else if is_delayed {
+                sleep(DELAY_RETRY).await;
+            } else {
+                index = seen.index;
             }
         }
+        // Others change the list too, so only the own key has an index that no other holder gets.
+        self.lock_own_key("held").await?;
+        let own = self.client.kv_get(&self.own_key(), &self.read_options(0, true)).await?.rows;
+        let own = own.filter(|entry| entry.session == self.session);
+        own.map(|entry| entry.modify_index).ok_or(LockError::SessionLost)
     }
 
-    /// Returns the live holders of the semaphore, the `ModifyIndex` of their list (0 if it does not
-    /// exist) and the index for the next blocking query.
-    async fn contenders(
-        &self,
-        index: u64,
-        consistent: bool,
-    ) -> Result<(Holders, u64, u64), LockError> {
+    async fn lock_own_key(&self, value: &'static str) -> Result<(), LockError> {
+        let options = self.put_options(Condition::Acquire(self.session.clone()));
+        let is_locked = self.client.kv_put(&self.own_key(), value, &options).await?;
+        if is_locked { Ok(()) } else { Err(LockError::SessionLost) }
+    }
+
+    /// Removes the holders whose session has ended and whose lock-delay is over. Returns whether
+    /// others are still within their lock-delay.
+    ///
+    /// The servers apply that delay to the key of the holder, so it is over once this contender can
+    /// lock that key.
+    async fn remove_ended(&self, seen: &mut Semaphore) -> Result<bool, Error> {
+        let options = self.put_options(Condition::Acquire(self.session.clone()));
+        let mut is_delayed = false;
+        for session in &seen.ended {
+            let key = self.key_of(session);
+            if self.client.kv_put(&key, "", &options).await? {
+                self.client.kv_delete(&key, None, &self.options.datacenter).await?;
+                seen.list.holders.remove(session);
+            } else {
+                is_delayed = true;
+            }
+        }
+        Ok(is_delayed)
+    }
+
+    /// Reads the keys of the semaphore.
+    async fn contenders(&self, index: u64, consistent: bool) -> Result<Semaphore, LockError> {
         let prefix = Key::from(format!("{}/", self.options.path).as_str());
         let seen = self.client.kv_list(&prefix, &self.read_options(index, consistent)).await?;
         let lock_key = self.lock_key();
         let lock = seen.rows.iter().find(|entry| entry.key == lock_key);
-        let (mut holders, modified) = match lock {
+        let (list, modified) = match lock {
             Some(entry) => (read_holders(entry, self.options.limit)?, entry.modify_index),
             None => (Holders { limit: self.options.limit, ..Holders::default() }, 0),
         };
         let lives = |id: &str| seen.rows.iter().any(|entry| entry.session.eq_ignore_ascii_case(id));
-        holders.holders.retain(|id, _| lives(id));
-        Ok((holders, modified, seen.index))
+        let ended = list.holders.keys().filter(|id| !lives(id)).cloned().collect();
+        Ok(Semaphore { list, ended, modified, index: seen.index })
     }
 
     async fn write_holders(&self, holders: &Holders, modified: u64) -> Result<bool, Error> {
@@ -299,8 +356,10 @@ impl Contender {
 
     async fn is_held(&self, index: u64) -> Result<(bool, u64), LockError> {
         if self.is_semaphore() {
-            let (holders, _, seen) = self.contenders(index, true).await?;
-            return Ok((holders.holders.contains_key(self.session.as_str()), seen));
+            let seen = self.contenders(index, true).await?;
+            let own = self.session.to_string();
+            let is_held = seen.list.holders.contains_key(&own) && !seen.ended.contains(&own);
+            return Ok((is_held, seen.index));
         }
         let seen = self.client.kv_get(&self.lock_key(), &self.read_options(index, true)).await?;
         Ok((seen.rows.is_some_and(|entry| entry.session == self.session), seen.index))
@@ -323,9 +382,13 @@ impl Contender {
 
     async fn release_slot(&self) -> Result<(), LockError> {
         loop {
-            let (mut holders, modified, _) = self.contenders(0, false).await?;
-            let was_held = holders.holders.remove(self.session.as_str()).is_some();
-            if !was_held || self.write_holders(&holders, modified).await? {
+            let mut seen = self.contenders(0, false).await?;
+            if seen.list.holders.remove(self.session.as_str()).is_none() {
+                break;
+            }
+            // This fails if the own session has ended. The next contender then removes them.
+            let _ = self.remove_ended(&mut seen).await;
+            if self.write_holders(&seen.list, seen.modified).await? {
                 break;
             }
         }
@@ -336,11 +399,11 @@ impl Contender {
     /// Deletes the keys if they are no longer used.
     pub async fn clean_up(&self) -> Result<(), LockError> {
         let modified = if self.is_semaphore() {
-            let (holders, modified, _) = self.contenders(0, false).await?;
-            if !holders.holders.is_empty() {
+            let seen = self.contenders(0, false).await?;
+            if !seen.list.holders.is_empty() {
                 return Err(LockError::InUse);
             }
-            modified
+            seen.modified
         } else {
             let seen = self.client.kv_get(&self.lock_key(), &self.read_options(0, false)).await?;
             let Some(entry) = seen.rows else { return Ok(()) };

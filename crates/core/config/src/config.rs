@@ -608,6 +608,8 @@ pub struct Http {
     pub block_endpoints: Vec<String>,
     /// Networks that may use writing endpoints of this agent, in CIDR form; empty means all.
     pub allow_write_http_from: Vec<String>,
+    /// Further host names for browsers. A leading `*.` stands for all names below a domain.
+    pub allowed_hosts: Vec<String>,
 }
 
 impl Config {

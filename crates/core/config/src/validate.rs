@@ -233,6 +233,7 @@ fn build(reader: &mut Reader<'_>, dev: bool, host: &Host) -> Config {
             use_cache: reader.flag("http_config.use_cache"),
             block_endpoints: reader.text_list("http_config.block_endpoints"),
             allow_write_http_from: reader.text_list("http_config.allow_write_http_from"),
+            allowed_hosts: reader.text_list("http_config.allowed_hosts"),
         },
         ui: ui(reader, dev),
         acl,
@@ -821,6 +822,17 @@ fn check_limits(reader: &mut Reader<'_>, config: &Config, warnings: &mut Vec<Str
              large values slow the servers down, and no write can exceed 16 MiB",
             config.limits.kv_max_value_size
         ));
+    }
+    for host in &config.http.allowed_hosts {
+        let name = host.strip_prefix("*.").unwrap_or(host);
+        if name.is_empty() || !name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
+        {
+            let text = format!(
+                "http_config.allowed_hosts: {host:?} is no host name; use consul.example.com or \
+                 *.example.com, without a scheme or port"
+            );
+            reader.refuse("http_config.allowed_hosts", &text);
+        }
     }
     for cidr in &config.http.allow_write_http_from {
         if cidr.parse::<Network>().is_err() {

@@ -281,6 +281,36 @@ impl HealthCheck {
         self.peer_name.clear();
     }
 
+    /// Returns the check without the parts of its definition that can be secrets: the credentials
+    /// and the query of the URL, the values of headers, the body, and the arguments of a script.
+    /// Returns `None` if it has no such part.
+    #[must_use]
+    pub fn without_secrets(&self) -> Option<Self> {
+        const HIDDEN: &str = "<hidden>";
+        let CheckDefinition { http, header, body, script_args, .. } = &*self.definition;
+        if http.is_empty() && header.is_empty() && body.is_empty() && script_args.is_empty() {
+            return None;
+        }
+        let mut shown = CheckDefinition::clone(&self.definition);
+        shown.http = crate::shown_url(http, HIDDEN);
+        let values = shown.header.values_mut().flatten().chain([&mut shown.body]);
+        for text in values.chain(&mut shown.script_args).filter(|it| !it.is_empty()) {
+            HIDDEN.clone_into(text);
+        }
+        if let Some(line) = script_args.first() {
+            crate::program_of(line).clone_into(&mut shown.script_args[0]);
+        }
+        (shown != *self.definition).then(|| Self { definition: shown.into(), ..self.clone() })
+    }
+
+    /// Returns whether the status is worse than the status of another check. An unknown status is
+    /// between passing and critical, like a warning.
+    #[must_use]
+    pub fn is_worse_than(&self, other: &Self) -> bool {
+        let rank = |check: &Self| (check.is_critical(), !check.is_passing());
+        rank(self) > rank(other)
+    }
+
     /// Sets the fields that show the interval and the timeout.
     pub fn show_timing(&mut self, interval: Nanos, timeout: Nanos) {
         self.interval = interval.given().unwrap_or_default();

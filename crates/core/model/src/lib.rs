@@ -144,7 +144,7 @@ pub use session::{HeldLock, LockDelay, ServiceCheck, Session, SessionBehavior};
 pub use sockets::{host_and_port, listen_candidates};
 pub use time::Timestamp;
 pub use txn::{ObjectVerb, TxnError, TxnOp, TxnRead, TxnResponse, TxnResult};
-pub use url::without_password;
+pub use url::{UrlParts, names_secret, program_of, shown_url, without_password};
 pub use views::{AgentService, CheckServiceNode, NodeServices, ServiceInstance};
 pub use virtual_ip::{VIRTUAL_ADDRESS_TAG, VirtualIpChange, VirtualIps};
 

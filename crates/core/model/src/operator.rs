@@ -43,10 +43,6 @@ pub struct RaftConfiguration {
 pub struct Reloaded {
     /// Settings that differ from the ones in force, and that only a restart applies.
     pub needs_restart: Vec<PendingSetting>,
-    /// Changed tokens, such as `acl.tokens.default`, over which a token from the API takes
-    /// precedence.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub overridden: Vec<String>,
 }
 
 /// Changed setting that is not in force.

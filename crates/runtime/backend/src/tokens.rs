@@ -1,6 +1,7 @@
-//! Tokens of this agent, from the configuration or set over HTTP. The latter are optionally
-//! persisted in the data directory.
+//! Tokens of this agent, from the configuration or set over HTTP. The latter are persisted in the
+//! data directory. Of the two, the token that was changed last is in force.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -61,9 +62,37 @@ struct StoredTokens {
     file_registration: Option<Token>,
     #[serde(skip_serializing_if = "Option::is_none")]
     dns: Option<Token>,
+    /// Digests of the configured tokens that these have replaced, by their names below
+    /// `acl.tokens`. Consul ignores this field.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    superseded: BTreeMap<String, String>,
+}
+
+fn digest(token: &Token) -> String {
+    model::hex(model::digest::sha256(token.secret()).as_ref())
 }
 
 impl StoredTokens {
+    /// Drops each token whose setting has got a new value since the token was set. An empty setting
+    /// is no new value. A token without a digest, as in Consul's files, gets the current one.
+    fn yield_to(&mut self, configured: &AclTokens) {
+        for (kind, name, token) in by_kind(configured) {
+            if token.secret().is_empty() || self.slot(kind).is_none() {
+                continue;
+            }
+            let current = digest(token);
+            if *self.superseded.entry(name.to_owned()).or_insert_with(|| current.clone()) != current
+            {
+                tracing::info!(
+                    target: "agent::acl",
+                    "acl.tokens.{name} has changed, and replaces the token from `consul acl set-agent-token`"
+                );
+                *self.slot(kind) = None;
+                self.superseded.remove(name);
+            }
+        }
+    }
+
     fn slot(&mut self, kind: Kind) -> &mut Option<Token> {
         match kind {
             Kind::Default => &mut self.default,
@@ -88,8 +117,6 @@ pub struct PersistError {
 struct Inner {
     configured: AclTokens,
     set: StoredTokens,
-    /// The configured tokens at the time at which those in `set` took their place.
-    superseded: StoredTokens,
     /// A configured agent token, and the one that has replaced it.
     replaced: Option<(Token, Token)>,
 }
@@ -103,8 +130,8 @@ pub struct Tokens {
 }
 
 impl Tokens {
-    /// Loads the configured tokens and the tokens that were persisted in `dir`. Persisted tokens
-    /// take precedence.
+    /// Loads the configured tokens and the tokens that were persisted in `dir`. A persisted token
+    /// takes precedence, unless its setting has changed since it was set.
     ///
     /// # Errors
     /// Returns an error if the file can be neither read nor repaired. The configured tokens are no
@@ -112,14 +139,10 @@ impl Tokens {
     pub fn open(configured: AclTokens, dir: Option<&Path>) -> std::io::Result<Self> {
         let file = dir.map(|dir| dir.join("acl-tokens.json"));
         let set = file.as_deref().map_or(Ok(None), read)?.unwrap_or_default();
-        let mut superseded = StoredTokens::default();
-        for (kind, _, token) in by_kind(&configured) {
-            *superseded.slot(kind) = Some(token.clone());
-        }
-        Ok(Self {
-            inner: RwLock::new(Inner { configured, set, superseded, replaced: None }),
-            file: Mutex::new(file),
-        })
+        let tokens =
+            Self { inner: RwLock::new(Inner { set, ..Inner::default() }), file: Mutex::new(file) };
+        tokens.configure(configured);
+        Ok(tokens)
     }
 
     fn get(&self, kind: Kind) -> Token {
@@ -194,14 +217,16 @@ impl Tokens {
         let file = self.file.lock();
         let mut set = self.inner.read().set.clone();
         *set.slot(kind) = Some(token);
+        for (_, name, old) in
+            by_kind(&self.inner.read().configured).iter().filter(|it| it.0 == kind)
+        {
+            set.superseded.insert((*name).to_owned(), digest(old));
+        }
         if let Some(file) = &*file {
             write(file, &set)
                 .map_err(|cause| PersistError { path: file.display().to_string(), cause })?;
         }
-        let inner = &mut *self.inner.write();
-        inner.set = set;
-        let configured = by_kind(&inner.configured).into_iter().find(|(other, ..)| *other == kind);
-        *inner.superseded.slot(kind) = configured.map(|(.., token)| token.clone());
+        self.inner.write().set = set;
         Ok(())
     }
 
@@ -210,24 +235,21 @@ impl Tokens {
         self.inner.write().replaced = Some((old, new));
     }
 
-    /// Applies the tokens of a new configuration. Tokens that were set over HTTP still take
-    /// precedence.
+    /// Applies the tokens of a new configuration. A changed one replaces the token that was set
+    /// over HTTP, and only then does this block on disk I/O.
     pub fn configure(&self, configured: AclTokens) {
-        self.inner.write().configured = configured;
-    }
-
-    /// Returns the settings that have got a new token since another one was set over HTTP. The new
-    /// token is not in force.
-    #[must_use]
-    pub fn overridden(&self) -> Vec<String> {
-        let Inner { configured, set, superseded, .. } = &mut *self.inner.write();
-        let is_overridden = |(kind, _, token): &(Kind, &str, &Token)| {
-            let is_new =
-                !token.secret().is_empty() && superseded.slot(*kind).as_ref() != Some(token);
-            is_new && set.slot(*kind).as_ref().is_some_and(|set| set != *token)
-        };
-        let overridden = by_kind(configured).into_iter().filter(is_overridden);
-        overridden.map(|(_, name, _)| format!("acl.tokens.{name}")).collect()
+        let file = self.file.lock();
+        let mut set = self.inner.read().set.clone();
+        set.yield_to(&configured);
+        if set != self.inner.read().set
+            && let Some(path) = &*file
+            && let Err(error) = write(path, &set)
+        {
+            // The next start compares the same digests, and has the same result.
+            tracing::warn!(target: "agent::acl", ?path, %error, "cannot update the persisted tokens");
+        }
+        let inner = &mut *self.inner.write();
+        (inner.configured, inner.set) = (configured, set);
     }
 }
 
@@ -302,8 +324,23 @@ mod tests {
             default: Token::new("y"),
             ..AclTokens::default()
         });
-        assert_eq!((again.default_token(), again.agent()), (Token::new("y"), Token::new("a")));
+        assert_eq!((again.default_token(), again.agent()), (Token::new("y"), Token::new("x")));
         assert!(!Tokens::default().is_recovery(&Token::default()));
+    }
+
+    #[test]
+    fn the_token_that_changed_last_is_in_force_after_a_restart() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let start = |agent: &str| {
+            let configured = AclTokens { agent: Token::new(agent), ..AclTokens::default() };
+            Tokens::open(configured, Some(dir.path())).expect("readable")
+        };
+        start("first").set(Kind::Agent, Token::new("set")).expect("kept");
+        for (configured, used) in
+            [("first", "set"), ("", "set"), ("second", "second"), ("first", "first")]
+        {
+            assert_eq!(start(configured).agent(), Token::new(used), "{configured}");
+        }
     }
 
     #[test]

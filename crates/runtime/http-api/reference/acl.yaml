@@ -197,8 +197,8 @@ endpoints:
 
 - name: PUT /v1/agent/token/{kind}
   permission: '`agent:write`'
-  about: The token takes effect immediately, but only survives a restart if
-    `acl.enable_token_persistence` is set.
+  about: The token takes effect immediately. It also applies after a restart, until its setting in
+    the configuration changes.
   parameters:
     '{kind}': '`agent`, `default`, `dns`, `replication`, `config_file_service_registration` or `agent_recovery`, as in [`acl.tokens`](../configuration.md#access-control).'
   request: an object with the secret as `Token`.

@@ -112,7 +112,6 @@ endpoints:
     the files are invalid, the response has status 500 and lists the errors. If all settings are in
     force, it has no body. Otherwise, its status is still 200, and its body names the settings that
     need a restart, as in `{"NeedsRestart":[{"Key":"acl.default_policy","ProtectsAccess":true}]}`.
-    `Overridden` lists changed tokens over which one from `/v1/agent/token` takes precedence.
   example: |
     $ curl -X PUT localhost:8500/v1/agent/reload
 

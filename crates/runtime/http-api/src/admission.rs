@@ -20,15 +20,18 @@ use crate::reply::Failure;
 /// Memory of a TCP connection. It counts for its address until a request identifies the caller.
 pub(crate) struct ConnectionMemory {
     pub reservation: Reservation,
+    /// True if the connection came to the HTTPS port.
+    pub has_tls: bool,
     is_assigned: AtomicBool,
     /// Last valid token on this connection, with its flow.
     last_caller: Mutex<Option<(Token, Flow)>>,
 }
 
 impl ConnectionMemory {
-    pub fn new(reservation: Reservation) -> Arc<Self> {
+    pub fn new(reservation: Reservation, has_tls: bool) -> Arc<Self> {
         Arc::new(Self {
             reservation,
+            has_tls,
             is_assigned: AtomicBool::new(false),
             last_caller: Mutex::new(None),
         })

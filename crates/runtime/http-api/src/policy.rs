@@ -1,10 +1,13 @@
 //! Rules from the configuration that apply to all requests: blocked endpoints, networks that can
-//! write, web pages that can write, and additional response headers.
+//! write, web pages that can use the agent, and additional response headers.
 
 use std::net::IpAddr;
 
 use config::{Http, Network};
-use http::header::{ACCESS_CONTROL_ALLOW_ORIGIN, HeaderName, HeaderValue, ORIGIN};
+use http::header::{
+    ACCEPT_ENCODING, ACCEPT_LANGUAGE, ACCESS_CONTROL_ALLOW_ORIGIN, HOST, HeaderName, HeaderValue,
+    ORIGIN, USER_AGENT,
+};
 use http::request::Parts;
 use http::{HeaderMap, Method, StatusCode};
 
@@ -19,6 +22,8 @@ pub struct Policy {
     blocked: Vec<String>,
     writers: Vec<Network>,
     headers: Vec<(HeaderName, HeaderValue)>,
+    /// Host names for browsers in lowercase, each of which can start with `*.`.
+    hosts: Vec<String>,
 }
 
 /// Configured header that HTTP forbids. The message has its name, but not its value.
@@ -71,6 +76,36 @@ fn is_cross_origin(head: &Parts) -> bool {
     !hosts.flat_map(|list| list.split(',')).any(|host| host.trim().eq_ignore_ascii_case(page))
 }
 
+/// Returns whether a browser has sent a request.
+///
+/// A page's `GET` for its own origin over plain HTTP has neither `Origin` nor `Sec-Fetch-*`. The
+/// page can omit `Referer`, and in some browsers replace `User-Agent`. It can also change
+/// `Accept-Language`, but not remove it, and it has no control over `Accept-Encoding`.
+fn is_from_browser(headers: &HeaderMap) -> bool {
+    let text = |name| headers.get(name).and_then(|it| it.to_str().ok()).unwrap_or_default();
+    // The `fetch` of Node.js and Deno accepts any language. Node.js sends `Sec-Fetch-Mode` without
+    // `Sec-Fetch-Site`, and Deno has other encodings, so no page can imitate either of them.
+    let is_runtime = || {
+        text(ACCEPT_LANGUAGE) == "*"
+            && (headers.contains_key("sec-fetch-mode")
+                || !["gzip, deflate", "identity"]
+                    .iter()
+                    .any(|it| text(ACCEPT_ENCODING).contains(it)))
+    };
+    // PowerShell and monitoring tools also call themselves Mozilla.
+    let agent = text(USER_AGENT);
+    let is_tool = || agent.contains("PowerShell") || agent.contains("compatible;");
+    headers.contains_key(ORIGIN)
+        || headers.contains_key(const { HeaderName::from_static("sec-fetch-site") })
+        || headers.contains_key(ACCEPT_LANGUAGE) && !is_runtime()
+        || agent.starts_with("Mozilla/") && !is_tool()
+}
+
+/// Returns a host name in the form in which it is compared.
+fn normalize_host(name: &str) -> String {
+    name.trim_end_matches('.').to_ascii_lowercase()
+}
+
 impl Policy {
     /// Parses the settings. `allows_by_default` is the ACL default policy, which every response
     /// contains as a header.
@@ -94,6 +129,58 @@ impl Policy {
             headers: std::iter::once(Ok((DEFAULT_ACL_POLICY, default)))
                 .chain(configured)
                 .collect::<Result<_, _>>()?,
+            hosts: settings.allowed_hosts.iter().map(|it| normalize_host(it)).collect(),
+        })
+    }
+
+    /// Also allows browsers to use the name of the node, and the names in the DNS domains of the
+    /// agent.
+    #[must_use]
+    pub fn with_own_names(mut self, config: &config::Config) -> Self {
+        let domains = config.alt_domain.iter().chain([&config.domain]);
+        self.hosts.extend(domains.map(|it| format!("*.{}", normalize_host(it))));
+        self.hosts.push(normalize_host(&config.node_name));
+        self
+    }
+
+    /// Rejects a browser that uses a host name which a stranger may control. After the owner of a
+    /// name points it at the agent (DNS rebinding), their page has the same origin as the agent.
+    /// Programs can use any name.
+    pub fn check_host(&self, head: &Parts) -> Result<(), Failure> {
+        if !is_from_browser(&head.headers) || self.allows_origin(head) {
+            return Ok(());
+        }
+        let host = match (head.uri.authority(), head.headers.get(HOST)) {
+            (Some(authority), _) => authority.as_str().into(),
+            (None, host) => String::from_utf8_lossy(host.map_or(&[], HeaderValue::as_bytes)),
+        };
+        let name = normalize_host(host.split(':').next().unwrap_or_default());
+        let matches = |allowed: &str| match allowed.strip_prefix('*') {
+            Some(domain) => name.ends_with(domain),
+            None => name == allowed,
+        };
+        // Nobody can register a name without a dot. That also covers the start of an IPv6 address.
+        if !name.contains('.')
+            || name.parse::<IpAddr>().is_ok()
+            || self.hosts.iter().map(String::as_str).chain(["*.localhost"]).any(matches)
+        {
+            return Ok(());
+        }
+        Err(Failure::new(
+            StatusCode::FORBIDDEN,
+            format!(
+                "A browser cannot use this agent under the host name {name:?}, which may be DNS \
+                 rebinding: if the name is yours, such as that of a reverse proxy, add it to \
+                 http_config.allowed_hosts and restart the agent"
+            ),
+        ))
+    }
+
+    /// Returns whether the configured CORS header allows the page that has sent a request.
+    fn allows_origin(&self, head: &Parts) -> bool {
+        self.headers.iter().any(|(name, value)| {
+            name == ACCESS_CONTROL_ALLOW_ORIGIN
+                && (value == "*" || head.headers.get(ORIGIN) == Some(value))
         })
     }
 
@@ -127,12 +214,7 @@ impl Policy {
     /// CORS header allows that origin. Any web page could otherwise use an agent that its visitor
     /// reaches.
     pub fn check_origin(&self, head: &Parts) -> Result<(), Failure> {
-        let allows_origin = |(name, value): &(HeaderName, HeaderValue)| {
-            name == ACCESS_CONTROL_ALLOW_ORIGIN
-                && (value == "*" || head.headers.get(ORIGIN) == Some(value))
-        };
-        if head.method.is_safe() || !is_cross_origin(head) || self.headers.iter().any(allows_origin)
-        {
+        if head.method.is_safe() || !is_cross_origin(head) || self.allows_origin(head) {
             return Ok(());
         }
         Err(Failure::new(

@@ -298,11 +298,14 @@ impl LocalAgent {
         author: &Author,
         replace_checks: bool,
     ) -> Result<(), LocalError> {
-        self.add_service(spec, author, replace_checks).await.map(drop)
+        let added = self.add_service(spec, author, replace_checks).await;
+        // A service can be registered although its sidecar has failed.
+        self.notify();
+        added.map(drop)
     }
 
-    /// Like [`Self::register_service`]. Returns the IDs of the checks of the service and its
-    /// sidecar.
+    /// Like [`Self::register_service`]. The caller must notify the watchers. Returns the IDs of the
+    /// checks of the service and its sidecar.
     pub(super) async fn add_service(
         &self,
         spec: &ServiceSpec,
@@ -495,7 +498,6 @@ impl LocalAgent {
         for check in &checks {
             self.start_check(&check.check.check_id, &check.spec, &token, source, now);
         }
-        self.notify();
         Ok(())
     }
 
@@ -552,7 +554,9 @@ impl LocalAgent {
             source: entry.source,
             is_sidecar: entry.is_sidecar,
         };
-        self.put_service(registration, false).await.map(|()| true)
+        self.put_service(registration, false).await?;
+        self.notify();
+        Ok(true)
     }
 
     /// Removes a service whose locks the caller holds, and its sidecar. Returns whether it existed.
@@ -624,6 +628,17 @@ impl LocalAgent {
         spec: &StandaloneCheckSpec,
         author: &Author,
     ) -> Result<(), LocalError> {
+        self.add_check(spec, author).await?;
+        self.notify();
+        Ok(())
+    }
+
+    /// Like [`Self::register_check`]. The caller must notify the watchers.
+    pub(super) async fn add_check(
+        &self,
+        spec: &StandaloneCheckSpec,
+        author: &Author,
+    ) -> Result<(), LocalError> {
         let node = &self.settings.node.node;
         let source = author.source;
         // Report errors of the check itself before errors of its service.
@@ -664,7 +679,6 @@ impl LocalAgent {
         let check_spec = built.spec.clone();
         self.change_as(author, |registry| registry.put_check(built, token.clone(), source, now));
         self.start_check(&id, &check_spec, &token, source, now);
-        self.notify();
         Ok(())
     }
 

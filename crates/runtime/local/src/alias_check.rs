@@ -85,6 +85,11 @@ impl Alias {
                 }
                 Err(error) => {
                     tracing::warn!(target: "agent::checks", check = %self.id, %error, "cannot query the aliased checks");
+                    // An outage ends, but a revoked token would keep the last status forever.
+                    if error.kind == server::request::ErrorKind::Denied {
+                        let output = format!("Cannot read the aliased checks: {error}");
+                        report(&local, &Outcome::new(Status::Critical, output));
+                    }
                     index = 0;
                     ALIAS_RETRY.mul_f64(0.5 + rand::random::<f64>() / 2.0)
                 }

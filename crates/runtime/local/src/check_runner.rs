@@ -34,6 +34,8 @@ pub struct Runner {
     running: Mutex<BTreeMap<CheckId, RunningCheck>>,
     /// Notifies the TTL task about a check that may expire before all others.
     ttl_started: Notify,
+    /// Time until which the TTL task sleeps, if any. It is changed under the lock of `running`.
+    next_expiry: Mutex<Option<Instant>>,
     context: Arc<CheckContext>,
     /// Function that sends requests to the servers, for aliases of other nodes.
     send_request: Option<ServerCall>,
@@ -84,6 +86,7 @@ impl Runner {
             local,
             running: Mutex::default(),
             ttl_started: Notify::new(),
+            next_expiry: Mutex::default(),
             context: Arc::new(context),
             send_request,
             remote_aliases: Arc::new(Semaphore::new(REMOTE_ALIASES_MAX)),
@@ -124,9 +127,15 @@ impl Runner {
                 return;
             }
         };
-        let is_ttl = matches!(running, RunningCheck::Ttl(_));
+        if let RunningCheck::Ttl(ttl) = &running {
+            self.watch_deadline(ttl);
+        }
         all.insert(id.clone(), running);
-        if is_ttl {
+    }
+
+    /// Wakes the TTL task if it would otherwise sleep beyond the deadline of a check.
+    fn watch_deadline(&self, ttl: &Ttl) {
+        if self.next_expiry.lock().is_none_or(|next| ttl.deadline().is_some_and(|it| it < next)) {
             self.ttl_started.notify_one();
         }
     }
@@ -338,7 +347,11 @@ impl Runner {
     /// Restarts the TTL of a check. Returns `None` if it is not a TTL check.
     pub fn refresh_ttl(&self, id: &CheckId, output: &str, now: Instant) -> Option<Duration> {
         match self.running.lock().get_mut(id)? {
-            RunningCheck::Ttl(ttl) => Some(ttl.refresh(output, now)),
+            RunningCheck::Ttl(ttl) => {
+                let time = ttl.refresh(output, now);
+                self.watch_deadline(ttl);
+                Some(time)
+            }
             RunningCheck::LocalAlias(_) | RunningCheck::Task { .. } => None,
         }
     }
@@ -371,7 +384,8 @@ impl Runner {
     fn expire_due(&self, now: Instant) -> Option<Instant> {
         let local = self.local.upgrade()?;
         let mut next: Option<Instant> = None;
-        for (id, running) in self.running.lock().iter_mut() {
+        let mut all = self.running.lock();
+        for (id, running) in all.iter_mut() {
             let RunningCheck::Ttl(ttl) = running else { continue };
             if let Some(text) = ttl.expire(now) {
                 local.set_result(id, Status::Critical, &text);
@@ -379,6 +393,7 @@ impl Runner {
                 next = Some(next.map_or(deadline, |earlier| earlier.min(deadline)));
             }
         }
+        *self.next_expiry.lock() = next;
         next
     }
 }

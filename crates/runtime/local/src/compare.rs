@@ -275,10 +275,10 @@ impl Registry {
         let mut batches: Vec<Batch> = Vec::new();
         for entry in self.services.values().filter(|entry| !entry.in_sync) {
             let checks: Vec<&CheckEntry> = self
-                .checks
-                .values()
-                .filter(|check| !check.in_sync && check.check.service_id == entry.service.id)
-                .filter(|check| check.token == entry.token)
+                .checks_of(&entry.service.id)
+                .iter()
+                .filter_map(|id| self.checks.get(id))
+                .filter(|check| !check.in_sync && check.token == entry.token)
                 .collect();
             batch_of(&mut batches, &entry.token, &entry.requester)
                 .add_service(node, entry, &checks);
@@ -441,7 +441,19 @@ impl Push {
         given.checks.iter().map(alone).collect()
     }
 
-    fn check_alone(node: &Node, check: &HealthCheck, token: &Token, requester: &Requester) -> Self {
+    /// Returns the checks of a single registration.
+    pub(crate) fn checks(&self) -> impl Iterator<Item = &HealthCheck> {
+        let given = if let Write::Register(given) = &self.write { Some(given) } else { None };
+        given.into_iter().flat_map(|it| it.check.iter().chain(&it.checks))
+    }
+
+    /// Returns a write of one check, which settles nothing.
+    pub(crate) fn check_alone(
+        node: &Node,
+        check: &HealthCheck,
+        token: &Token,
+        requester: &Requester,
+    ) -> Self {
         Self {
             token: token.clone(),
             requester: requester.clone(),
@@ -538,20 +550,20 @@ mod tests {
 
     #[test]
     fn a_result_is_not_written_in_the_name_of_a_registration() {
-        let register_as_application = |registry: &mut Registry| {
-            budget::RequestContext::caused_by("application")
-                .enter(|| register(registry, r#"{"Name":"web","Check":{"TTL":"1m"}}"#));
+        let register_as_application = |registry: &mut Registry, port: u16| {
+            let json = format!(r#"{{"Name":"web","Port":{port},"Check":{{"TTL":"1m"}}}}"#);
+            budget::RequestContext::caused_by("application").enter(|| register(registry, &json));
         };
         let requesters = |all: Vec<Push>| Vec::from_iter(all.into_iter().map(|it| it.requester));
         let mut registry = Registry::default();
-        register_as_application(&mut registry);
+        register_as_application(&mut registry, 1);
         let in_flight = registry.pending(&node());
         let id = "service:web".into();
         registry.set_result(&id, Status::Warning, "", OutputDelay::None, Instant::now());
         assert!(registry.results_of_others(&node()).is_empty());
         in_flight.iter().for_each(|push| registry.settle(&push.settles));
         assert_eq!(requesters(registry.pending(&node())), [None]);
-        register_as_application(&mut registry);
+        register_as_application(&mut registry, 2);
         assert_eq!(requesters(registry.results_of_others(&node())), [None]);
     }
 

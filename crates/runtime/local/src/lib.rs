@@ -27,6 +27,7 @@ pub mod limits;
 mod load;
 mod maintenance;
 mod probe;
+pub mod process_group;
 mod registry;
 mod rejections;
 pub mod remote_exec;

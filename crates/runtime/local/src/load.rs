@@ -128,12 +128,10 @@ impl LocalAgent {
         services: &[ServiceSpec],
         checks: &[StandaloneCheckSpec],
     ) -> Result<(), OpenError> {
-        let is_defined_service = |id: &ServiceId| {
-            services.iter().any(|spec| {
-                service_id(spec) == *id
-                    || (spec.sidecar().is_some() && sidecar_id(&service_id(spec)) == *id)
-            })
-        };
+        let of_sidecars = services.iter().filter(|spec| spec.sidecar().is_some());
+        let of_sidecars = of_sidecars.map(|spec| sidecar_id(&service_id(spec)));
+        let defined_services: BTreeSet<_> =
+            services.iter().map(service_id).chain(of_sidecars).collect();
         let (old_services, old_checks) = self.with_registry(|registry| {
             let from_file = |source: Source| source == Source::Local;
             let services = registry.services().values().filter(|entry| from_file(entry.source));
@@ -146,11 +144,14 @@ impl LocalAgent {
             let checks: Vec<_> = checks.map(|entry| entry.check.clone()).collect();
             (services, checks)
         });
-        for id in old_services.iter().filter(|id| !is_defined_service(id)) {
+        for id in old_services.iter().filter(|id| !defined_services.contains(*id)) {
             let gone = self.deregister_service(id, &Author::local()).await;
             gone.map_err(|cause| OpenError::Service { name: id.to_string(), cause })?;
         }
-        let defined = self.define(services, checks).await?;
+        let defined = self.define(services, checks).await;
+        // Only once, because each notification makes the watchers read all registrations.
+        self.notify();
+        let defined = defined?;
         for check in old_checks.iter().filter(|check| !defined.contains(&check.check_id)) {
             let gone = self.deregister_check(&check.check_id, &Author::local()).await;
             gone.map_err(|cause| OpenError::Check { name: check.name.clone(), cause })?;
@@ -173,7 +174,7 @@ impl LocalAgent {
             );
         }
         for spec in checks {
-            let defined = self.register_check(spec, &Author::local()).await;
+            let defined = self.add_check(spec, &Author::local()).await;
             defined.map_err(|cause| OpenError::Check { name: spec.check.name.clone(), cause })?;
             ids.insert(CheckId::new(check_id(spec)));
         }

@@ -4,7 +4,7 @@
 //! Every entry has a revision, so that the response to an older write does not mark a newer change
 //! as synchronized.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -90,6 +90,10 @@ pub enum OutputDelay {
 pub struct Registry {
     pub(super) services: BTreeMap<ServiceId, ServiceEntry>,
     pub(super) checks: BTreeMap<CheckId, CheckEntry>,
+    /// IDs of the checks of each service.
+    checks_by_service: BTreeMap<ServiceId, BTreeSet<CheckId>>,
+    /// Total size of the services and checks in bytes.
+    size: u64,
     /// Services that were removed locally but may still be in the catalog, with the token for
     /// removing them.
     pub(super) gone_services: BTreeMap<ServiceId, (Token, Requester)>,
@@ -122,8 +126,7 @@ impl Registry {
     /// Returns the IDs of a service's checks.
     #[must_use]
     pub fn checks_of(&self, service: &ServiceId) -> Vec<CheckId> {
-        let of_service = self.checks.values().filter(|entry| entry.check.service_id == *service);
-        of_service.map(|entry| entry.check.check_id.clone()).collect()
+        self.checks_by_service.get(service).into_iter().flatten().cloned().collect()
     }
 
     /// Checks that the agent has capacity for new or replaced checks and for the service that they
@@ -134,7 +137,7 @@ impl Registry {
         checks: &[BuiltCheck],
         dropped: &[CheckId],
     ) -> Result<(), Excess> {
-        let replaced: std::collections::BTreeSet<_> =
+        let replaced: BTreeSet<_> =
             checks.iter().map(|it| &it.check.check_id).chain(dropped).collect();
         let mut new: u64 = checks.iter().map(|it| weight(&(&it.check, &it.spec))).sum();
         let mut old: u64 = replaced.iter().filter_map(|id| Some(self.checks.get(*id)?.size)).sum();
@@ -149,22 +152,28 @@ impl Registry {
         if new <= old {
             return Ok(());
         }
-        let sizes =
-            self.services.values().map(|it| it.size).chain(self.checks.values().map(|it| it.size));
-        REGISTERED
-            .check("the size of this agent's services and checks", sizes.sum::<u64>() + new - old)
+        REGISTERED.check("the size of this agent's services and checks", self.size + new - old)
     }
 
-    /// Adds or replaces a service. Its name and tags are copied to its checks.
+    /// Adds or replaces a service. Its name and tags are copied to its checks. An identical
+    /// registration needs no write to the catalog.
     pub fn put_service(&mut self, service: NodeService, token: Token, source: Source) {
         let revision = self.next_revision();
         let id = service.id.clone();
         self.gone_services.remove(&id);
         self.exposed.put(&service);
-        for entry in self.checks.values_mut().filter(|entry| entry.check.service_id == id) {
+        let in_sync = !self.sync_failures.has_service(&id)
+            && self
+                .services
+                .get(&id)
+                .is_some_and(|old| old.in_sync && old.token == token && *old.service == service);
+        for check in self.checks_by_service.get(&id).into_iter().flatten() {
+            let Some(entry) = self.checks.get_mut(check) else { continue };
             let check = Arc::make_mut(&mut entry.check);
             check.service_name = service.service.clone();
-            entry.size = entry.size + weight(&service.tags) - weight(&check.service_tags);
+            let (added, removed) = (weight(&service.tags), weight(&check.service_tags));
+            entry.size = entry.size + added - removed;
+            self.size = self.size + added - removed;
             check.service_tags.clone_from(&service.tags);
         }
         let service = Arc::new(service);
@@ -174,11 +183,12 @@ impl Registry {
             token,
             source,
             is_sidecar: false,
-            requester: current_requester(),
-            in_sync: false,
+            requester: current_requester().filter(|_| !in_sync),
+            in_sync,
             revision,
         };
-        self.services.insert(id, entry);
+        self.size += entry.size;
+        self.size -= self.services.insert(id, entry).map_or(0, |old| old.size);
     }
 
     /// Marks a service as the sidecar of another one.
@@ -225,25 +235,49 @@ impl Registry {
             Some(entry) => (entry.requester.clone(), entry.reporter.clone()),
             None => (current_requester(), None),
         };
+        // The catalog only copies the name and tags of a changed service when its check is written.
+        let unchanged = self.take_check(&check.check_id).filter(|old| {
+            old.in_sync
+                && old.token == token
+                && *old.check == check
+                && !self.sync_failures.has_check(&check.check_id)
+                && self.services.get(&check.service_id).is_none_or(|it| it.in_sync)
+        });
+        let of_service = self.checks_by_service.entry(check.service_id.clone()).or_default();
+        of_service.insert(check.check_id.clone());
         let entry = CheckEntry {
             size: weight(&(&check, &spec)),
             check: Arc::new(check),
             spec,
             token,
             source,
-            in_sync: false,
+            in_sync: unchanged.is_some(),
             revision,
-            output_due: None,
+            output_due: unchanged.and_then(|old| old.output_due),
             critical_since,
             requester,
             reporter,
         };
+        self.size += entry.size;
         self.checks.insert(entry.check.check_id.clone(), entry);
+    }
+
+    /// Removes a check from the map, the index and the total size.
+    fn take_check(&mut self, id: &CheckId) -> Option<CheckEntry> {
+        let entry = self.checks.remove(id)?;
+        self.size -= entry.size;
+        let service = &entry.check.service_id;
+        if self.checks_by_service.get_mut(service).is_some_and(|it| it.remove(id) && it.is_empty())
+        {
+            self.checks_by_service.remove(service);
+        }
+        Some(entry)
     }
 
     /// Removes a service. Its checks must have been removed before.
     pub fn remove_service(&mut self, id: &ServiceId) -> Option<ServiceEntry> {
         let entry = self.services.remove(id)?;
+        self.size -= entry.size;
         self.exposed.remove(id);
         self.next_revision();
         self.gone_services.insert(id.clone(), (entry.token.clone(), current_requester()));
@@ -252,7 +286,7 @@ impl Registry {
 
     /// Removes a check.
     pub fn remove_check(&mut self, id: &CheckId) -> Option<CheckEntry> {
-        let entry = self.checks.remove(id)?;
+        let entry = self.take_check(id)?;
         self.exposed.remove_check(id);
         self.next_revision();
         self.gone_checks.insert(id.clone(), (entry.token.clone(), current_requester()));

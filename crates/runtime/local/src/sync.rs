@@ -2,6 +2,7 @@
 //! minute, writes local changes immediately, and retries after failures. `compare` determines what
 //! to write.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -201,42 +202,76 @@ async fn sync_changes(local: &LocalAgent, call: &ServerCall) -> Result<(), Reque
         }
     }
     send_optional(local, call, &results).await?;
+    let mut refused = Vec::new();
     for push in registrations {
         let Err(error) = send(local, call, &push).await else { continue };
         if !is_refusal(&error) {
             return Err(error);
         }
-        let singles = push.split();
-        if let [single] = singles.as_slice() {
-            send_health(local, call, single, &error).await?;
-            failure = refuse(local, single, error).or(failure);
+        let mut singles = push.split();
+        if singles.len() == 1 {
+            refused.push((singles.remove(0), error));
             continue;
         }
-        for single in &singles {
-            match send(local, call, single).await {
+        for single in singles {
+            match send(local, call, &single).await {
                 Ok(()) => {}
-                Err(error) if is_refusal(&error) => {
-                    send_health(local, call, single, &error).await?;
-                    failure = refuse(local, single, error).or(failure);
-                }
+                Err(error) if is_refusal(&error) => refused.push((single, error)),
                 Err(error) => return Err(error),
             }
         }
     }
+    send_health(local, call, &refused).await?;
+    for (push, error) in refused {
+        failure = refuse(local, &push, error).or(failure);
+    }
     failure.map_or(Ok(()), Err)
 }
 
-/// Sends the checks of a rejected service, whose previous version may still be in the catalog.
+/// Sends the checks of refused registrations, whose previous version may still be in the catalog.
+///
+/// If the token of a registration was denied, the agent's token takes its place, but only to make a
+/// status worse. A failed instance then leaves discovery, and a revoked one cannot return.
 async fn send_health(
     local: &LocalAgent,
     call: &ServerCall,
-    rejected: &Push,
-    cause: &RequestError,
+    refused: &[(Push, RequestError)],
 ) -> Result<(), RequestError> {
-    if cause.kind == ErrorKind::Denied {
+    let node = local.node();
+    let mut failing = Vec::new();
+    for (push, cause) in refused {
+        if cause.kind == ErrorKind::Denied {
+            let checks = push.checks().filter(|check| !check.is_passing());
+            failing.extend(checks.map(|check| (check, &push.requester)));
+        } else {
+            send_optional(local, call, &push.checks_alone(&node)).await?;
+        }
+    }
+    if failing.is_empty() {
         return Ok(());
     }
-    send_optional(local, call, &rejected.checks_alone(&local.node())).await
+    let dump = match fetch_dump(local, call).await {
+        Ok(dump) => dump,
+        Err(error) if is_refusal(&error) => {
+            // Without a comparison, only this status is certain to improve nothing.
+            failing.retain(|(check, _)| check.is_critical());
+            None
+        }
+        Err(error) => return Err(error),
+    };
+    let stored = dump.iter().flat_map(|(_, checks)| checks);
+    let stored: HashMap<_, _> = stored.map(|check| (&check.check_id, check)).collect();
+    failing.retain(|(check, _)| match stored.get(&check.check_id) {
+        Some(stored) => check.is_worse_than(stored),
+        // A check of the node that was never permitted would take all its services out for good.
+        None => !check.service_id.is_empty() || &*check.check_id == crate::NODE_MAINTENANCE,
+    });
+    let token = local.agent_token();
+    let pushes: Vec<Push> = failing
+        .into_iter()
+        .map(|(check, requester)| Push::check_alone(&node, check, &token, requester))
+        .collect();
+    send_optional(local, call, &pushes).await
 }
 
 /// Sends checks without their service. The servers may reject them if they lack that service.

@@ -58,6 +58,16 @@ impl SyncFailures {
         }
     }
 
+    /// Returns whether the last write of a service has failed.
+    pub(crate) fn has_service(&self, id: &ServiceId) -> bool {
+        self.services.contains_key(id)
+    }
+
+    /// Returns whether the last write of a check has failed.
+    pub(crate) fn has_check(&self, id: &CheckId) -> bool {
+        self.checks.contains_key(id)
+    }
+
     /// Forgets the registrations that no longer differ from the catalog.
     pub(crate) fn note_comparison(&mut self, found: &Differences) {
         let services: HashSet<_> = found.services.iter().chain(&found.unknown_services).collect();

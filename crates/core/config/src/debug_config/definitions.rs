@@ -3,7 +3,7 @@
 use model::{format_duration, parse_nanos};
 use serde_json::{Map, Value, json};
 
-use super::secrets::{HIDDEN, hide_named};
+use super::secrets::{HIDDEN, hide_all, hide_named};
 use crate::config::Config;
 
 /// Default limit for the output of a check, in bytes. The agent's own limit also applies.
@@ -91,7 +91,7 @@ fn proxy(proxy: &Value) -> Value {
 
 fn upstream(upstream: &Value) -> Value {
     json!({
-        "Config": field_or(upstream, "Config", json!({})),
+        "Config": hide_named(&field_or(upstream, "Config", json!({}))),
         "Datacenter": field_or(upstream, "Datacenter", ""),
         "DestinationName": field_or(upstream, "DestinationName", ""),
         "DestinationNamespace": field_or(upstream, "DestinationNamespace", ""),
@@ -114,13 +114,11 @@ fn service_check(check: &Value, output_max_size: usize) -> Value {
 
 /// Returns the common fields of service checks and node checks.
 fn common_check(check: &Value, output_max_size: usize) -> Map<String, Value> {
-    const TEXTS: [&str; 12] = [
+    const TEXTS: [&str; 10] = [
         "AliasNode",
         "AliasService",
-        "Body",
         "DockerContainerID",
         "GRPC",
-        "HTTP",
         "Method",
         "Name",
         "Notes",
@@ -146,8 +144,15 @@ fn common_check(check: &Value, output_max_size: usize) -> Map<String, Value> {
     for field in ["FailuresBeforeCritical", "SuccessBeforePassing"] {
         rendered.insert(field.to_owned(), field_or(check, field, 0));
     }
-    rendered.insert("Header".to_owned(), hide_named(&field_or(check, "Header", json!({}))));
+    rendered.insert("Header".to_owned(), hide_all(&field_or(check, "Header", json!({}))));
+    let text = |field: &str| check[field].as_str().unwrap_or_default();
+    rendered.insert("HTTP".to_owned(), model::shown_url(text("HTTP"), HIDDEN).into());
+    rendered.insert("Body".to_owned(), if text("Body").is_empty() { "" } else { HIDDEN }.into());
     rendered.insert("OutputMaxSize".to_owned(), field_or(check, "OutputMaxSize", output_max_size));
-    rendered.insert("ScriptArgs".to_owned(), field_or(check, "ScriptArgs", json!([])));
+    let mut command = hide_all(&field_or(check, "ScriptArgs", json!([])));
+    if let Some(line) = check["ScriptArgs"][0].as_str() {
+        command[0] = model::program_of(line).into();
+    }
+    rendered.insert("ScriptArgs".to_owned(), command);
     rendered
 }

@@ -99,6 +99,7 @@ fn of_key(key: &str, value: &Value) -> Value {
             };
             map.iter().map(hidden).collect()
         }
+        (Kind::Text, Value::String(text)) => model::without_password(text, HIDDEN).into(),
         (Kind::TextList, Value::Array(items)) => items.iter().map(without_secrets).collect(),
         _ => value.clone(),
     }

@@ -26,6 +26,11 @@ pub(super) fn hide_named(value: &Value) -> Value {
     hide(value, false)
 }
 
+/// Hides all texts, for values in which a secret can have any name or none.
+pub(super) fn hide_all(value: &Value) -> Value {
+    hide(value, true)
+}
+
 fn hide(value: &Value, is_hidden: bool) -> Value {
     match value {
         Value::String(_) if is_hidden => HIDDEN.into(),
@@ -63,7 +68,7 @@ mod tests {
         let given = json!({"auth_method": [{"params": {"secret_id": "x", "role": "r"}}], "private_key_bits": 256,
             "To_Ken": "x", "Authorization": ["x"], "address": "https://user:x@vault/a@b"});
         let shown = json!({"auth_method": [{"params": {"secret_id": "hidden", "role": "r"}}], "private_key_bits": 256,
-            "To_Ken": "hidden", "Authorization": ["hidden"], "address": "https://user:hidden@vault/a@b"});
+            "To_Ken": "hidden", "Authorization": ["hidden"], "address": "https://hidden@vault/a@b"});
         assert_eq!(hide_named(&given), shown);
     }
 

@@ -375,7 +375,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         .alias("enable_acl_replication"),
     row("acl.enable_key_list_policy", Bool, "false", "Require list permission on keys for recursive reads.").protective()
         .alias("acl_enable_key_list_policy"),
-    row("acl.enable_token_persistence", Bool, "false", "Store tokens that are set over HTTP in the data directory.").protective(),
+    row("acl.enable_token_persistence", Bool, "true", "Store tokens that are set over HTTP in the data directory.").protective(),
     row("acl.tokens.default", Text, "\"\"", "Token for requests without a token.").alias("acl_token").reloadable(),
     row("acl.tokens.agent", Text, "\"\"", "Token for the agent's own operations; defaults to acl.tokens.default.")
         .alias("acl_agent_token")
@@ -444,6 +444,7 @@ pub(super) static SETTINGS: &[Setting] = &[
     row("http_config.write_timeout", Duration, "\"0s\"", "Time until a response must begin, also for a blocking query; `0s` disables it."),
     row("http_config.use_cache", Bool, "true", "Answer requests with `?cached` from the agent's cache."),
     row("http_config.response_headers", TextMap, "{}", "Headers to add to all HTTP responses."),
+    row("http_config.allowed_hosts", TextList, "[]", "Further host names under which browsers can use an agent that ACLs do not protect, such as the name of a reverse proxy. `*.example.com` allows all names below that domain.").protective(),
     row("http_config.block_endpoints", TextList, "[]", "Path prefixes of disabled endpoints.").protective(),
     row(
         "http_config.allow_write_http_from",

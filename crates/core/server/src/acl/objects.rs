@@ -186,6 +186,35 @@ pub fn encode_authorized(
     Ok(view.authorization(caller.accessor(), objects).encode(command))
 }
 
+/// Returns whether a command only makes the status of an instance worse, for a caller that may
+/// write its node. An agent reports a failure in this way after the token of the instance is gone.
+/// The caller gains nothing, because it may also deregister the instance.
+fn is_worsening_by_node(
+    view: &View,
+    caller: &Caller,
+    command: &Command,
+    objects: &WriteSet,
+) -> bool {
+    let Command::Register(given) = command else { return false };
+    let mut checks = given.check.iter().chain(&given.checks);
+    let (Some(check), None) = (checks.next(), checks.next()) else { return false };
+    let is_worse = || match view.check(&given.node, &check.check_id) {
+        Some(stored) => {
+            stored.service_id == check.service_id
+                && stored.definition == check.definition
+                && check.is_worse_than(stored)
+        }
+        // With a definition, the servers could run the check, and make it pass.
+        None => !check.is_passing() && model::is_default(&check.definition),
+    };
+    given.skip_node_update
+        && given.service.is_none()
+        && !check.service_id.is_empty()
+        && objects.iter().all(|object| matches!(object, Object::Service(_)))
+        && caller.allows(Node, &*given.node, Write)
+        && is_worse()
+}
+
 /// Returns the write set of a command, if the caller may change it.
 pub(crate) fn authorized_objects(
     view: &View,
@@ -193,10 +222,13 @@ pub(crate) fn authorized_objects(
     command: &Command,
 ) -> Result<WriteSet, RequestError> {
     let objects = view.write_set(command);
-    if registration::applies_to(command) {
-        registration::authorize(caller, &objects, view)?;
+    let permitted = if registration::applies_to(command) {
+        registration::authorize(caller, &objects, view)
     } else {
-        authorize(caller, &objects)?;
+        authorize(caller, &objects)
+    };
+    if permitted.is_err() && !is_worsening_by_node(view, caller, command, &objects) {
+        permitted?;
     }
     authorize_nodes(view, caller, command)?;
     authorize_destination(view, caller, command)?;

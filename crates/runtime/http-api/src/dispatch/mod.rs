@@ -99,6 +99,11 @@ async fn serve(
         let failure = Failure::bad_request("400 Bad Request: missing required Host header");
         return render_plain(Err(failure.closing())).await;
     }
+    if let Err(failure) = state.policy.check_host(head)
+        && is_open_to_pages(state, client)
+    {
+        return render_plain(Err(failure)).await;
+    }
     let sent = head.uri.path();
     let path = match resolve_path(sent) {
         _ if sent == "*" => return render_plain(Ok(Reply::empty(StatusCode::OK))).await,
@@ -135,6 +140,16 @@ async fn serve(
     }
     state.policy.add_headers(headers);
     response
+}
+
+/// Returns whether a page could use the agent through DNS rebinding. Such a page has no token, and
+/// its host name is not in the agent's certificate.
+fn is_open_to_pages(state: &HttpState, client: &Client) -> bool {
+    let acls = &state.acl_resolver;
+    let needs_token = acls.is_enabled()
+        && acls.settings().default == acl::Default::Deny
+        && acls.tokens().default_token() == model::Token::default();
+    !needs_token && !client.connection.as_ref().is_some_and(|it| it.has_tls)
 }
 
 /// Returns whether a request is admitted first, for a listener that must decide before it

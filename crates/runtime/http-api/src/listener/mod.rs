@@ -206,7 +206,7 @@ impl Server {
                 };
                 let bytes = CONNECTION_BYTES
                     + tls.as_ref().map_or(0, |_| TLS_CONNECTION_BYTES + TLS_HANDSHAKE_BYTES);
-                let (_slot, memory) = match Box::pin(self.admit(peer, bytes)).await {
+                let (_slot, memory) = match Box::pin(self.admit(peer, bytes, tls.is_some())).await {
                     Ok(admitted) => admitted,
                     Err(error) => {
                         return Box::pin(refuse(stream, &self.refusals, &refusal(&error))).await;
@@ -247,6 +247,7 @@ impl Server {
         &self,
         peer: SocketAddr,
         bytes: usize,
+        has_tls: bool,
     ) -> Result<(SemaphorePermit<'_>, Arc<ConnectionMemory>), Overloaded> {
         let account = self.unverified(Some(peer));
         if self.slots.available_permits() == 0 {
@@ -256,7 +257,7 @@ impl Server {
             self.admission.report(account.flow(), Class::Connection.name(), "timeout");
             return Err(self.admission.memory_error());
         };
-        Ok((slot, ConnectionMemory::new(account.try_reserve(Class::Connection, bytes)?)))
+        Ok((slot, ConnectionMemory::new(account.try_reserve(Class::Connection, bytes)?, has_tls)))
     }
 
     async fn serve_tls(

@@ -26,6 +26,7 @@ use url::{Position, Url};
 
 use super::outcome::Outcome;
 use super::output::Tail;
+use super::secrets::{HIDDEN, Secrets};
 use crate::HttpProbe;
 use crate::limits::BODY_BYTES_READ_MAX;
 
@@ -82,7 +83,7 @@ pub async fn run(probe: &HttpProbe, tls: &CheckTls, timeout: Duration, limit: us
                 _ => Status::Critical,
             };
             let reason = code.canonical_reason().unwrap_or_default();
-            let body = fetched.read(deadline, limit).await;
+            let body = Secrets::of_request(probe).remove_from(fetched.read(deadline, limit).await);
             Outcome::new(
                 status,
                 format!("HTTP {method} {url}: {} {reason} Output: {body}", code.as_u16()),
@@ -103,10 +104,10 @@ fn title_case(method: &str) -> String {
         .unwrap_or_default()
 }
 
-/// Removes the password from a URL, because check output is visible to everyone with access to the
-/// catalog.
+/// Removes the credentials and the query from a URL, because check output is visible to everyone
+/// with access to the catalog.
 fn without_password(url: &str) -> String {
-    model::without_password(url, "***")
+    model::shown_url(url, HIDDEN)
 }
 
 /// Response whose body has not been read yet, with its connection.
@@ -284,7 +285,7 @@ impl Call {
         let url = self
             .url
             .join(&text)
-            .map_err(|error| RequestError::Location(text.to_string(), error))?;
+            .map_err(|error| RequestError::Location(without_password(&text), error))?;
         let mut next = Self { url, ..self.clone() };
         if !keeps_method && next.method != Method::HEAD {
             next.method = Method::GET;
@@ -301,6 +302,7 @@ impl Call {
         if !(self.url.scheme() == "https" && next.url.scheme() == "http") {
             let mut from = self.url.clone();
             from.set_fragment(None);
+            from.set_query(None);
             // Both calls fail only for URLs that cannot have credentials.
             let _ = (from.set_username(""), from.set_password(None));
             next.headers

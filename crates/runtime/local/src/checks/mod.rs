@@ -9,6 +9,7 @@ mod os_service;
 mod outcome;
 pub mod output;
 pub(crate) mod script;
+mod secrets;
 mod tcp;
 pub mod ttl;
 mod udp;
@@ -29,6 +30,7 @@ use crate::limits::{
 pub use http::run as http_request;
 pub use outcome::Outcome;
 pub use output::Tail;
+pub(crate) use secrets::{HIDDEN, Secrets};
 
 /// Context shared by all runs of checks.
 pub struct CheckContext {
@@ -104,11 +106,14 @@ impl CheckContext {
         let _permit = self.permit(action, token).await;
         match action {
             // Script checks handle the timeout themselves, with a more detailed message.
-            Action::Script(args) => script::run(args, timeout, limit).await,
+            Action::Script(args) => {
+                script::run(args, timeout, limit).await.without(Secrets::of_arguments(args))
+            }
             Action::OsService(service) => os_service::run("systemctl", service, timeout).await,
             Action::Docker { container, args } => {
                 let what = format!("Timed out ({}) running check", format_duration(timeout));
-                within(timeout, &what, docker::run(&self.docker, container, args, limit)).await
+                let run = docker::run(&self.docker, container, args, limit);
+                within(timeout, &what, run).await.without(Secrets::of_arguments(args))
             }
             _ if reach == Reach::Any => run_network(action, &self.tls, timeout, limit).await,
             _ => run_network(action, &self.restricted, timeout, 0).await,

@@ -26,6 +26,11 @@ impl Outcome {
         Self { status: Status::Critical, cause: Some(error.clone()), output: error }
     }
 
+    /// Removes secrets from the output.
+    pub(crate) fn without(self, secrets: super::Secrets) -> Self {
+        Self { output: secrets.remove_from(self.output), ..self }
+    }
+
     /// Adds the exit code of a program; `None` if a signal has ended it.
     #[must_use]
     pub fn with_exit_code(self, code: Option<i32>) -> Self {

@@ -11,8 +11,6 @@ use std::time::Duration;
 
 use client::os_error_text;
 use model::{Status, format_duration};
-use nix::sys::signal::{Signal, killpg};
-use nix::unistd::Pid;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe;
 use tokio::process::{Child, Command};
@@ -20,34 +18,7 @@ use tokio::process::{Child, Command};
 use super::outcome::Outcome;
 use super::output::Tail;
 use crate::limits::SCRIPT_LINGER;
-
-/// Process group that is killed on drop.
-pub(crate) struct Group(Option<Pid>);
-
-impl Group {
-    /// Returns the group that a child leads.
-    pub(crate) fn of(child: &Child) -> Self {
-        Self(child.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw))
-    }
-
-    /// Leaves the remaining processes running.
-    pub(crate) fn release(mut self) {
-        self.0 = None;
-    }
-
-    fn kill(&mut self) {
-        if let Some(group) = self.0.take() {
-            // An error means that all processes have ended already.
-            let _ = killpg(group, Signal::SIGKILL);
-        }
-    }
-}
-
-impl Drop for Group {
-    fn drop(&mut self) {
-        self.kill();
-    }
-}
+use crate::process_group::Group;
 
 /// Result of a program that exited in time.
 pub struct ProgramResult {
@@ -94,7 +65,8 @@ pub async fn execute(
     timeout: Duration,
     limit: usize,
 ) -> Result<ProgramResult, ProgramError> {
-    let name = args.first().map_or("", String::as_str);
+    // By mistake, the first argument can be a whole command line with a password.
+    let name = args.first().map_or("", |line| model::program_of(line));
     let failed = |error| ProgramError::Io(name.to_owned(), error);
     let (mut child, mut printed) = start(args).map_err(failed)?;
     let mut group = Group::of(&child);
@@ -102,14 +74,14 @@ pub async fn execute(
     let finished =
         tokio::time::timeout(timeout, collect_output(&mut child, &mut printed, &mut output)).await;
     let Ok(ended) = finished else {
-        group.kill();
+        drop(group);
         // The process was killed by the timeout, so this only reaps it.
         let _ = child.wait().await;
         return Err(ProgramError::Timeout(timeout, output));
     };
     // Do not kill processes that the program left running on purpose. The ID of its group may also
     // have been reused.
-    group.0 = None;
+    group.release();
     Ok(ProgramResult { code: ended.map_err(failed)?.code(), output })
 }
 

@@ -14,6 +14,7 @@ use tokio::net::unix::pipe;
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::process_group::Group;
 use crate::watch::handler::shell;
 
 /// Maximum size of an output chunk in bytes.
@@ -59,12 +60,11 @@ impl Program {
         Ok(program)
     }
 
-    /// Formats the program for the log.
-    pub(super) fn describe(&self) -> String {
-        match (&self.script[..], &self.args[..]) {
-            ("", []) => self.command.clone(),
-            ("", args) => args.join(" "),
-            _ => "a script".to_owned(),
+    /// Returns the program for the log, without its arguments, which can be secrets.
+    pub(super) fn describe(&self) -> &str {
+        match (&self.script[..], self.args.first()) {
+            ("", first) => model::program_of(first.unwrap_or(&self.command)),
+            _ => "a script",
         }
     }
 
@@ -95,10 +95,12 @@ impl Program {
             let mut command = Command::new(program);
             command.args(rest).stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
             command
+                .process_group(0)
                 .spawn()
                 .map_err(|error| io::Error::other(format!("cannot start {program}: {error}")))?
         };
         Ok(RunningProgram {
+            group: Group::of(&child),
             child,
             output: Some(output),
             pending: Vec::new(),
@@ -142,6 +144,7 @@ pub(super) enum ProgramEvent {
 /// Running program.
 pub(super) struct RunningProgram {
     child: Child,
+    group: Group,
     output: Option<pipe::Receiver>,
     /// Output that was read but not returned yet.
     pending: Vec<u8>,
@@ -157,6 +160,7 @@ impl RunningProgram {
                 Some(ended) => ended,
                 None => self.child.wait().await,
             };
+            self.group.release();
             let code = |status: ExitStatus| {
                 status.code().unwrap_or(if status.signal().is_some() { -1 } else { 255 })
             };
@@ -170,6 +174,7 @@ impl RunningProgram {
                     biased;
                     read = output.read_buf(&mut self.pending) => read,
                     ended = self.child.wait() => {
+                        self.group.release();
                         self.ended = Some(ended);
                         return Box::pin(self.next()).await;
                     }

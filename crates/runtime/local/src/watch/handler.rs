@@ -12,6 +12,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
 use super::{Change, HandlerError, InvalidWatch};
+use crate::process_group::Group;
 use crate::{HttpProbe, checks};
 
 /// Timeout of a program, because the next change waits for it.
@@ -46,32 +47,28 @@ pub fn shell(line: &str) -> Vec<String> {
 }
 
 /// Returns the command that will receive the result of the watch.
-#[must_use]
-pub fn command(args: &[String], index: u64) -> Command {
+fn command(args: &[String], index: u64) -> Command {
     let (program, rest) =
         args.split_first().map_or(("", &[][..]), |(program, rest)| (program.as_str(), rest));
     let mut command = Command::new(program);
-    command
-        .args(rest)
-        .env("CONSUL_INDEX", index.to_string())
-        .stdin(Stdio::piped())
-        .kill_on_drop(true);
+    command.args(rest).kill_on_drop(true);
+    prepare(&mut command, index);
     command
 }
 
-/// Starts a program and writes the result to its stdin.
-///
-/// # Errors
-/// If the program cannot be started.
-pub fn feed(mut command: Command, rows: Bytes) -> std::io::Result<tokio::process::Child> {
-    let mut child = command.spawn()?;
+/// Sets the environment and the input of a program that receives a result.
+pub fn prepare(command: &mut Command, index: u64) {
+    command.env("CONSUL_INDEX", index.to_string()).stdin(Stdio::piped());
+}
+
+/// Writes the result to the stdin of a program.
+pub fn feed(child: &mut tokio::process::Child, rows: Bytes) {
     if let Some(mut input) = child.stdin.take() {
         tokio::spawn(async move {
             // Ignore programs that do not read their input.
             let _ = input.write_all(&rows).await;
         });
     }
-    Ok(child)
 }
 
 /// Parses the handler in the parameters of a watch.
@@ -160,8 +157,11 @@ impl Handler {
                 let mut command = command(args, change.index);
                 let mut printed = checks::script::capture(&mut command)?;
                 command.process_group(0);
-                let mut child = feed(command, change.body.clone())?;
-                let group = checks::script::Group::of(&child);
+                let mut child = command.spawn()?;
+                // The command holds the write ends of the pipe.
+                drop(command);
+                feed(&mut child, change.body.clone());
+                let mut group = Group::of(&child);
                 let mut captured = checks::Tail::new(OUTPUT_MAX);
                 // Processes that the handler has started may still print.
                 let ended = async {
@@ -171,7 +171,8 @@ impl Handler {
                 let ended = tokio::time::timeout(PROGRAM_TIME_MAX, ended).await;
                 let ended = ended.map_err(|_| HandlerError::Timeout)??;
                 group.release();
-                let captured = captured.into_text();
+                let captured =
+                    checks::Secrets::of_arguments(args).remove_from(captured.into_text());
                 match ended.code() {
                     Some(0) => Ok(captured),
                     Some(code) => Err(HandlerError::Exit(code, captured)),
@@ -187,13 +188,25 @@ impl Handler {
                 set("Content-Type", "application/json".to_owned());
                 set("X-Consul-Index", change.index.to_string());
                 let outcome = checks::http_request(&probe, tls, *timeout, OUTPUT_MAX).await;
+                let output = without_path(&outcome.output, &probe.url);
                 if outcome.status == Status::Passing {
-                    Ok(outcome.output)
+                    Ok(output)
                 } else {
-                    Err(HandlerError::Request(outcome.output))
+                    Err(HandlerError::Request(output))
                 }
             }
         }
+    }
+}
+
+/// Hides the path of a URL in an output, because the path of a webhook is often its credential.
+fn without_path(output: &str, url: &str) -> String {
+    let location = model::UrlParts::of(url).map_or(url, |it| it.location);
+    match location.split_once('/') {
+        Some((host, path)) if !path.is_empty() => {
+            output.replace(location, &format!("{host}/{}", checks::HIDDEN))
+        }
+        _ => output.to_owned(),
     }
 }
 

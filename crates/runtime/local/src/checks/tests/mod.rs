@@ -91,9 +91,9 @@ async fn http_redirects_are_followed_unless_disabled_and_not_without_end() {
 async fn a_password_in_the_url_is_not_shown() {
     let address = server(&["HTTP/1.1 200 OK\r\n\r\n"]).await;
     let outcome = get(&format!("http://me:secret@{address}/@x:y"), 100).await;
-    assert_eq!(outcome.output, format!("HTTP GET http://me:***@{address}/@x:y: 200 OK Output: "));
+    assert_eq!(outcome.output, format!("HTTP GET http://***@{address}/@x:y: 200 OK Output: "));
     let outcome = get("ftp://me:secret@host/", 100).await;
-    assert_eq!(outcome.output, "Get \"ftp://me:***@host/\": unsupported protocol scheme \"ftp\"");
+    assert_eq!(outcome.output, "Get \"ftp://***@host/\": unsupported protocol scheme \"ftp\"");
     assert!(!get("http://me:secret@:x/", 100).await.output.contains("secret"));
 }
 
