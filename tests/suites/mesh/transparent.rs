@@ -120,9 +120,14 @@ fn connections_to_a_destination_pass_the_terminating_gateway() {
         let intention = "/v1/connect/intentions/exact?source=api&destination=saas";
         agent.put(intention, &denial.to_string());
         until_with(&redirected, named, "RBAC: access denied");
+        // A denied caller does not reach the host without the gateway either.
+        agent.put(intention, r#"{"Action": "deny"}"#);
+        until_with(&[&redirected[..], &["--write-out", "%{http_code}"]].concat(), named, "403");
+        until(&outside, "outside /");
+        set_destination("tcp", &other.address.to_string());
+        until(&outside, "");
         agent.put(intention, r#"{"Action": "allow"}"#);
 
-        set_destination("tcp", &other.address.to_string());
         eventually("the gateway passes the connection on", TIMEOUT, || {
             until(&outside, "outside /");
             match gateway.metric("cluster.destination.[0-9-]*.saas.*upstream_cx_total")? {

@@ -4,6 +4,9 @@
 //! The proxy recognizes an IP address by the connection, and a host name by the server name of TLS
 //! or, for an HTTP service, by the header `Host`. Its own server name lets the gateway know the
 //! address.
+//!
+//! It also recognizes the addresses that intentions deny, and refuses these calls. Otherwise they
+//! would leave the mesh like any other, and reach the host without the gateway.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -31,7 +34,7 @@ pub(crate) fn server_name(snapshot: &Snapshot<'_>, service: &str, it: &ExternalA
     snapshot.server_name(&subset, service, &snapshot.proxy.datacenter).to_lowercase()
 }
 
-/// A service with a `Destination` that the proxy may call.
+/// A service with a `Destination`.
 #[derive(Clone, Copy)]
 struct Callee<'s> {
     name: &'s str,
@@ -39,8 +42,11 @@ struct Callee<'s> {
     addresses: &'s [ExternalAddress],
     /// Its upstream, which has the settings; `None` while it must not be called.
     upstream: Option<&'s Upstream>,
+    is_allowed: bool,
 }
 
+/// Returns the services with a `Destination`. The allowed ones come first, so that they get an
+/// address that several have.
 fn callees<'s>(snapshot: &'s Snapshot<'_>) -> Vec<Callee<'s>> {
     let all = transparent::all_defaults(snapshot.inputs).map_or(&[][..], |it| &it.external);
     if all.is_empty() || snapshot.dialed.is_none() {
@@ -54,14 +60,18 @@ fn callees<'s>(snapshot: &'s Snapshot<'_>) -> Vec<Callee<'s>> {
         let found = snapshot.upstreams.iter().find(|it| same_name(&it.id, name));
         found.filter(|it| it.chain.is_some())
     };
-    let allowed = all.iter().filter(|it| is_allowed(&it.name));
-    let callees = allowed.map(|it| Callee {
-        name: &it.name,
-        protocol: it.protocol.unwrap_or(default),
-        addresses: &it.addresses,
-        upstream: upstream(&it.name),
-    });
-    callees.collect()
+    let mut callees = Vec::from_iter(all.iter().map(|it| {
+        let is_allowed = is_allowed(&it.name);
+        Callee {
+            name: &it.name,
+            protocol: it.protocol.unwrap_or(default),
+            addresses: &it.addresses,
+            upstream: is_allowed.then(|| upstream(&it.name)).flatten(),
+            is_allowed,
+        }
+    }));
+    callees.sort_by_key(|it| !it.is_allowed);
+    callees
 }
 
 /// Returns the input with the gateways in front of a service.
@@ -71,7 +81,8 @@ fn gateways(snapshot: &Snapshot<'_>, service: &str) -> InputKey {
 
 /// Returns the inputs for these calls.
 pub(crate) fn inputs(snapshot: &Snapshot<'_>) -> Vec<InputKey> {
-    callees(snapshot).iter().map(|it| gateways(snapshot, it.name)).collect()
+    let allowed = callees(snapshot).into_iter().filter(|it| it.is_allowed);
+    allowed.map(|it| gateways(snapshot, it.name)).collect()
 }
 
 /// Returns the resources of the targets: one for each address.
@@ -196,7 +207,12 @@ pub(crate) fn route_tables<'s>(snapshot: &'s Snapshot<'_>) -> Vec<Part<'s, Json>
         Part::new(&hosts_name(port), move || {
             let host = |domains: &[&str], route: Json| json!({"name": domains[0], "domains": domains, "routes": [route]});
             let known = hosts.iter().map(|&(callee, it)| {
-                host(&[&it.host, &format!("{}.", it.host)], to(callee.name, it))
+                let route = if callee.is_allowed {
+                    to(callee.name, it)
+                } else {
+                    json!({"match": {"prefix": "/"}, "direct_response": {"status": 403}})
+                };
+                host(&[&it.host, &format!("{}.", it.host)], route)
             });
             let outside = transparent::may_leave_mesh(snapshot).then(|| {
                 host(&["*"], route(json!({"cluster": transparent::OUTSIDE, "timeout": NO_TIMEOUT})))
@@ -206,7 +222,7 @@ pub(crate) fn route_tables<'s>(snapshot: &'s Snapshot<'_>) -> Vec<Part<'s, Json>
         })
     };
     let all = callees(snapshot);
-    let with_requests = all.iter().filter(|it| it.protocol != Protocol::Tcp);
+    let with_requests = all.iter().filter(|it| it.is_allowed && it.protocol != Protocol::Tcp);
     with_requests.map(of_callee).chain(hosts(&all).into_iter().map(of_port)).collect()
 }
 
@@ -236,11 +252,11 @@ mod tests {
     }
 
     #[test]
-    fn a_transparent_proxy_recognizes_the_addresses_that_it_may_call() {
+    fn a_transparent_proxy_recognizes_the_addresses_of_destinations() {
         let mut mesh = Mesh::new(ServiceKind::ConnectProxy, json!({"Mode": "transparent"}));
         let all = [
+            defaults("denied", "tcp", &["denied.test", "192.0.2.1"]),
             defaults("bank", "tcp", &["Bank.test.", "192.0.2.1", "10.0.0.0/8"]),
-            defaults("denied", "tcp", &["denied.test"]),
             defaults("shop", "", &["shop.test", "192.0.2.2"]),
             defaults("unknown", "tcp", &["unknown.test"]),
         ];
@@ -262,7 +278,7 @@ mod tests {
             ("192.0.2.2", "443", "", Some("destination~192-0-2-2~shop")),
             ("192.0.2.9", "443", "bank.test", Some("destination~bank-test-~bank")),
             ("192.0.2.9", "8443", "bank.test", None),
-            ("192.0.2.9", "443", "denied.test", None),
+            ("192.0.2.9", "443", "denied.test", Some("destination~denied-test~denied")),
             ("192.0.2.9", "443", "", Some("destinations~443")),
             ("240.0.0.2", "443", "bank.test", Some("virtual~shop")),
             ("240.0.0.2", "443", "", Some("virtual~shop")),
@@ -275,7 +291,14 @@ mod tests {
         }
         let closed = list(listener, "filter_chains").iter().filter(|it| it["filters"].is_null());
         let closed = Vec::from_iter(closed.map(|it| &it["name"]));
-        assert_eq!(closed, ["destination~unknown-test~unknown"]);
+        assert_eq!(
+            closed,
+            [
+                "destination~unknown-test~unknown",
+                "destination~denied-test~denied",
+                "destination~192-0-2-1~denied"
+            ]
+        );
         let cluster = &mesh.documents(Kind::Cluster)["destination~shop-test~shop"];
         let tls = cluster["transport_socket"].to_string();
         assert!(
