@@ -9,11 +9,12 @@ use std::process;
 use anyhow::{Context as _, Result, anyhow, bail};
 use client::{Client, QueryOptions};
 use model::protection::decode;
-use model::{CaRoots, ProxySettings, ServiceKind};
+use model::{CaRoots, ErrorReason, ProxySettings, ServiceKind};
 use proxy::registration::{CentralSettings, Registration, central_settings, sidecar_of};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use xds::bootstrap::{Bootstrap, Fallback, FallbackTls, Prometheus, PrometheusTls, bind_address};
+use xds::draining::{DRAIN_SECONDS, DRAIN_SECONDS_MAX};
 
 use super::grpc_address::{GrpcPorts, Reported};
 use super::redirect_traffic::port;
@@ -227,14 +228,25 @@ pub const COMMAND: Command = Command {
     run: Run::Once(run),
 };
 
+/// Option of Envoy for its drain time in seconds.
+const DRAIN_TIME: &str = "--drain-time-s";
+
 fn run(parsed: &Parsed) -> Outcome {
     if parsed.is_set(EXPOSE_SERVERS) {
         eprintln!(
             "warning: -expose-servers has no effect; the servers of all datacenters must reach each other directly"
         );
     }
+    let mut shortens_drain = false;
+    let shortens = &mut shortens_drain;
     let found = with_agent(parsed, |client| async move {
-        let mut bootstrap = bootstrap(parsed, &client).await?;
+        if !parsed.is_set(BOOTSTRAP) {
+            wait_for_verification(&client).await;
+        }
+        let proxy_id = proxy_id(parsed, &client).await?;
+        let registration = registration(parsed, &client, &proxy_id).await?;
+        *shortens = enforces_intentions(&registration);
+        let mut bootstrap = bootstrap(parsed, &client, proxy_id, registration).await?;
         // A printed configuration may be for another machine, and a hot restart inherits the ports.
         if !parsed.is_set(BOOTSTRAP) && !parsed.args.iter().any(|it| it.contains("restart-epoch")) {
             super::metrics_ports::leave_out_taken(&mut bootstrap.config);
@@ -249,11 +261,54 @@ fn run(parsed: &Parsed) -> Outcome {
         written.with_context(|| format!("cannot write {path}"))?;
         return Ok(Report::silent());
     }
-    start(parsed, &found.out)
+    start(parsed, &found.out, shortens_drain)
+}
+
+/// Waits while the agent refuses the token only because no server can verify it, as after a restart
+/// during an outage.
+async fn wait_for_verification(client: &Client) {
+    let options = QueryOptions::default();
+    for failures in 1..u32::MAX {
+        // This list needs no permission, and an unknown token has another reason.
+        let Err(error) = client.read_text("/v1/agent/services", "", &[], &options).await else {
+            return;
+        };
+        if error.reason() != ErrorReason::PermissionDenied {
+            return;
+        }
+        let leader = client.read_text("/v1/status/leader", "", &[], &options).await;
+        if leader.is_ok_and(|found| found.rows.trim_ascii() != b"\"\"") {
+            return;
+        }
+        eprintln!("{error}; will retry");
+        tokio::time::sleep(proxy::follow::backoff(failures)).await;
+    }
+}
+
+fn enforces_intentions(registration: &Registration) -> bool {
+    registration.kind == ServiceKind::ConnectProxy
+        || registration.kind == ServiceKind::TerminatingGateway
+}
+
+/// Returns the value of an option of Envoy that the user has passed. Envoy also accepts it in the
+/// same argument, after a space.
+fn envoy_option<'a>(parsed: &'a Parsed, name: &str) -> Option<&'a str> {
+    let mut words = parsed.args.iter().flat_map(|argument| argument.split(' '));
+    words.find(|word| *word == name).map(|_| words.next().unwrap_or_default())
+}
+
+/// Returns whether an Envoy that enforces intentions is known to start with a short drain time.
+fn has_short_drain(parsed: &Parsed) -> bool {
+    let is_short = |seconds: &str| seconds.parse().is_ok_and(|it: u64| it <= DRAIN_SECONDS_MAX);
+    if parsed.is_set(BOOTSTRAP) {
+        variable("CONCORD_ENVOY_DRAIN_SECONDS").as_deref().is_some_and(is_short)
+    } else {
+        envoy_option(parsed, DRAIN_TIME).is_none_or(is_short)
+    }
 }
 
 /// Replaces this process by Envoy. It only returns with an error.
-fn start(parsed: &Parsed, configuration: &[u8]) -> Outcome {
+fn start(parsed: &Parsed, configuration: &[u8], shortens_drain: bool) -> Outcome {
     let binary = parsed.text(ENVOY_BINARY).unwrap_or("envoy");
     // The file has no name, because it contains the token.
     let file = platform::inherited_file(configuration)
@@ -269,6 +324,13 @@ fn start(parsed: &Parsed, configuration: &[u8]) -> Outcome {
     {
         // Several proxies on one host would use the same shared memory.
         command.arg("--disable-hot-restart");
+    }
+    // The connections of a caller that has lost access stay open for the drain time.
+    let seconds = DRAIN_SECONDS.to_string();
+    for (name, value) in [(DRAIN_TIME, seconds.as_str()), ("--drain-strategy", "immediate")] {
+        if shortens_drain && envoy_option(parsed, name).is_none() {
+            command.args([name, value]);
+        }
     }
     bail!("cannot start {binary}: {}; install Envoy or set -envoy-binary", command.exec())
 }
@@ -333,9 +395,12 @@ pub(super) async fn merged(
     )
 }
 
-async fn bootstrap(parsed: &Parsed, client: &Client) -> Result<Bootstrap> {
-    let proxy_id = proxy_id(parsed, client).await?;
-    let mut registration = registration(parsed, client, &proxy_id).await?;
+async fn bootstrap(
+    parsed: &Parsed,
+    client: &Client,
+    proxy_id: String,
+    mut registration: Registration,
+) -> Result<Bootstrap> {
     if !parsed.is_set(NO_CENTRAL_CONFIG) {
         match merged(client, &registration).await? {
             Ok(settings) => registration.proxy = settings,
@@ -403,6 +468,7 @@ async fn bootstrap(parsed: &Parsed, client: &Client) -> Result<Bootstrap> {
         omits_deprecated_tags: parsed.is_set(OMIT_DEPRECATED_TAGS),
         memory_limit: memory_limit(parsed, is_gateway)?,
         // A pod has its own addresses, and shared ports spread connections better over the workers.
+        has_long_drain: enforces_intentions(&registration) && !has_short_drain(parsed),
         has_exclusive_ports: variable("KUBERNETES_SERVICE_HOST").is_none(),
     })
 }

@@ -82,6 +82,15 @@ def describe(descriptor, file, messages, enums, found):
             copy.type_name = f".{kind.full_name}"
             if kind.file.name not in [file.name, *file.dependency]:
                 file.dependency.append(kind.file.name)
+    if descriptor.name == "TcpProxy":
+        # Envoy 1.39 has added this field, and xds-protos lacks it.
+        message.field.add(
+            name="check_drain_close",
+            number=24,
+            type="TYPE_MESSAGE",
+            label="LABEL_OPTIONAL",
+            type_name=".google.protobuf.BoolValue",
+        )
     for nested in [*descriptor.nested_types, *descriptor.enum_types]:
         describe(nested, file, message.nested_type, message.enum_type, found)
 

@@ -24,6 +24,7 @@ mod precedence;
 mod protections;
 mod random;
 mod rejections;
+mod revocation;
 mod settings;
 mod support;
 mod tenants;
@@ -140,9 +141,8 @@ fn set_intention(agent: &Agent, fields: &serde_json::Value) {
 }
 
 #[test]
-fn an_intention_and_a_new_certificate_change_no_listener() {
-    let mesh = Mesh::start();
-    set_intention(&mesh.agent, &json!({"Action": "deny"}));
+fn an_allow_and_a_new_certificate_change_no_listener() {
+    let mesh = Mesh::start_with(&[r#"-hcl=default_intention_policy = "deny""#]);
     mesh.until("/", "403");
     set_intention(&mesh.agent, &json!({"Action": "allow"}));
     mesh.until("/", "200 api /");

@@ -44,6 +44,31 @@ fn sidecars_restart_without_servers_and_new_ones_wait_for_intentions() {
     eventually("the new sidecar listens", TIMEOUT, || connect().map_err(|it| it.to_string()));
 }
 
+#[test]
+fn a_new_sidecar_waits_while_a_restarted_agent_cannot_verify_its_token() {
+    const ACLS: &str = r#"-hcl=acl { enabled = true default_policy = "deny" tokens { initial_management = "root" default = "root" } }"#;
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let mut server = Agent::server(&Program::ours(), &["-node=n1", ACLS]);
+    let join = format!("-retry-join={}", server.address());
+    let mut agent = Agent::start(&Program::ours(), &["-node=client", GRPC, ACLS, &join]);
+    agent.wait_until_registered("client");
+    register(&agent, "api", 5000, 21000, &[]);
+    let wrong = agent.command(&["connect", "envoy", "-sidecar-for=api", "-token=unknown"]);
+    assert!(String::from_utf8_lossy(&wrong.stderr).contains("ACL not found"), "{wrong:?}");
+    server.kill();
+    agent.restart();
+    eventually("the agent answers", TIMEOUT, || agent.request("GET", "/v1/status/leader", b""));
+    let sidecar = RunningEnvoy::start(&agent, "api", 19000, dir.path());
+    eventually("the command reports the outage", TIMEOUT, || {
+        let log = sidecar.log();
+        if log.contains("cannot verify the token") { Ok(()) } else { Err(log) }
+    });
+    server.restart();
+    eventually("the sidecar listens", TIMEOUT, || {
+        std::net::TcpStream::connect(agent.address().port(21000)).map_err(|_| sidecar.log())
+    });
+}
+
 /// A server, a client agent, and the sidecars of `api` and `web`, which are registered like pods.
 struct Pods {
     server: Agent,

@@ -74,6 +74,9 @@ impl Workload {
             }),
             ..parts::envoy(shared, self.resources.or(&Resources::new("10m", "64Mi", "1Gi")))
         };
+        if self.kind == GatewayKind::Terminating {
+            parts::shorten_drain(&mut bootstrap, &mut envoy);
+        }
         let drain = Container {
             command: Some(strings(&["/bin/consul-operator", "drain-gateway"])),
             resources: some(small),

@@ -69,9 +69,11 @@ pub(crate) fn patch(pod: &Pod, id: &str, settings: &InjectorSettings) -> Result<
     for (path, _, empty) in parents.into_iter().filter(|(_, exists, _)| !exists) {
         add(path.to_owned(), empty);
     }
-    let first = bootstrap(settings, NODE, &proxy_id(POD_UID), resources(pod, "16Mi"));
+    let mut first = bootstrap(settings, NODE, &proxy_id(POD_UID), resources(pod, "16Mi"));
+    let mut second = envoy(settings, resources(pod, "64Mi"));
+    parts::shorten_drain(&mut first, &mut second);
     add("/spec/initContainers/0".to_owned(), to_json(&first));
-    add("/spec/initContainers/1".to_owned(), to_json(&envoy(settings, resources(pod, "64Mi"))));
+    add("/spec/initContainers/1".to_owned(), to_json(&second));
     let secret = format!("concord-envoy-{id}");
     for volume in &parts::volumes(settings, &secret) {
         add("/spec/volumes/-".to_owned(), to_json(volume));

@@ -194,6 +194,15 @@ pub fn envoy(settings: &InjectorSettings, resources: Resources) -> Container {
     }
 }
 
+/// Shortens the time for which an Envoy that enforces intentions keeps the connections of a caller
+/// that has lost access. The containers are those of [`bootstrap`] and [`envoy`].
+pub fn shorten_drain(bootstrap: &mut Container, envoy: &mut Container) {
+    const SECONDS: &str = "30";
+    bootstrap.env.get_or_insert_default().push(env("CONCORD_ENVOY_DRAIN_SECONDS", SECONDS));
+    let arguments = strings(&["--drain-time-s", SECONDS, "--drain-strategy", "immediate"]);
+    envoy.args.get_or_insert_default().extend(arguments);
+}
+
 /// Returns a container that meets the Pod Security Standard `restricted`.
 #[must_use]
 pub fn container(name: &str, image: &str, settings: &InjectorSettings) -> Container {

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use crate::envoy::{HTTP_MANAGER, address, extension, fixed_cluster, pipe, with_protocol};
 pub use crate::fallback::{Fallback, FallbackTls};
 use crate::limits::PATTERN_SIZE_MAX;
-use crate::{exclusive_ports, stats_tags};
+use crate::{draining, exclusive_ports, stats_tags};
 
 /// Cluster of the agent.
 const AGENT: &str = "local_agent";
@@ -68,6 +68,9 @@ pub struct Bootstrap {
     pub memory_limit: Option<u64>,
     /// True if other proxies can run on the same addresses. See [`exclusive_ports`].
     pub has_exclusive_ports: bool,
+    /// True if the proxy enforces intentions, and may start with a long drain time. See
+    /// [`draining`].
+    pub has_long_drain: bool,
 }
 
 /// gRPC address of an agent.
@@ -209,6 +212,11 @@ impl Bootstrap {
         }
         if self.has_exclusive_ports {
             document["node"]["metadata"][exclusive_ports::METADATA] = "true".into();
+        }
+        if self.has_long_drain {
+            document["node"]["metadata"][draining::METADATA] = "true".into();
+            document["layered_runtime"]["layers"][0]["static_layer"][draining::GRADUAL_DRAIN] =
+                false.into();
         }
         if let Some(memory) = self.memory_limit {
             document["overload_manager"] = crate::overload::manager(memory);
@@ -479,6 +487,7 @@ mod tests {
             omits_deprecated_tags: false,
             memory_limit: None,
             has_exclusive_ports: false,
+            has_long_drain: false,
             agent_ca: None,
             agent_trust_domain: None,
             agent_node: None,

@@ -72,6 +72,9 @@ impl<'a> Snapshot<'a> {
             lacks_addresses: false,
             searches: std::collections::BTreeMap::new(),
             has_exclusive_ports: false,
+            has_long_drain: false,
+            revocations: crate::revocations::Revocations::default(),
+            note: String::new(),
         };
         if is_transparent {
             snapshot.lacks_addresses = transparent::lacks_addresses(inputs);

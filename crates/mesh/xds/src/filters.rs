@@ -17,7 +17,7 @@ use crate::settings::{GrpcMethod, ProxyConfig, milliseconds};
 use crate::snapshot::{Snapshot, Upstream};
 use crate::{call_metrics, cluster_names, extensions, jwt, pod_calls, rate_limits, routes};
 
-const TCP_PROXY: &str = "envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy";
+pub(crate) const TCP_PROXY: &str = "envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy";
 /// A service whose callers a sidecar or a terminating gateway admits.
 pub(crate) struct Inbound<'a> {
     pub snapshot: &'a Snapshot<'a>,

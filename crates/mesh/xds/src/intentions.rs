@@ -7,8 +7,10 @@ use model::entry::{HeaderPermission, HttpPermission, Permission};
 use model::{Intention, IntentionAction, IntentionRule as Rule, Json, MeshPeer, WILDCARD};
 use serde_json::Map;
 
+use crate::access::{self, Access, Grant};
 use crate::envoy::{all_of, any, any_of, literal_pattern, with};
 use crate::paths::{PathRule, traversal};
+use crate::resource::Version;
 use crate::{jwt, meter};
 
 /// Type of the filter for connections.
@@ -157,7 +159,36 @@ impl Policy {
         policy
     }
 
+    /// Returns the access that the policy grants.
+    pub(crate) fn access(&self) -> Access {
+        let grant = |name: &str, rule: &Rule| {
+            let digest = |it: &Json| Version::of(it.to_string().as_bytes()).to_string();
+            let tokens = Vec::from_iter(self.tokens_of(name).map(digest));
+            let permissions = match rule {
+                Rule::Deny => return Grant::None,
+                Rule::Allow if tokens.is_empty() => return Grant::All,
+                Rule::Allow => vec![access::allow_all()],
+                Rule::Http(own) => {
+                    let default = self.allows_by_default.then(access::allow_all);
+                    own.iter().cloned().chain(default).collect()
+                }
+            };
+            Grant::Requests { permissions, tokens }
+        };
+        let callers = self.callers.iter().map(|(name, rule)| (name.clone(), grant(name, rule)));
+        Access { callers: callers.collect(), others: grant(WILDCARD, &self.others) }
+    }
+
+    /// Returns the conditions on the tokens of a caller.
+    fn tokens_of(&self, caller: &str) -> impl Iterator<Item = &Json> {
+        let general = self.general_tokens.as_ref();
+        self.tokens
+            .iter()
+            .chain(general.filter(|_| !self.decided_by_service.iter().any(|it| it == caller)))
+    }
+
     /// Returns the callers that are denied by name, and whether the others are.
+    #[cfg(test)]
     pub(crate) fn denied(&self) -> Vec<&str> {
         let denied = self
             .callers
@@ -175,11 +206,7 @@ impl Policy {
         let mut add = |name: &str, rule: &Rule, caller: Json| {
             let permission = || {
                 let permission = self.permission(rule)?;
-                let general = self
-                    .general_tokens
-                    .iter()
-                    .filter(|_| !self.decided_by_service.iter().any(|it| it == name));
-                let tokens = self.tokens.iter().chain(general).map(meter::copy);
+                let tokens = self.tokens_of(name).map(meter::copy);
                 let is_of_peer = self.evidence != Evidence::Local;
                 let identity = (is_of_peer && self.is_http).then(single_identity);
                 let all = all_of(tokens.chain(identity).chain([permission]).collect());

@@ -29,7 +29,8 @@
 //! - Listeners and routes are sent when Envoy has acknowledged their clusters, and clusters are
 //!   removed last.
 //! - Certificates and intentions are separate resources, so that changing them does not change any
-//!   listener. Versions are digests, so that a restarted agent sends only the delta.
+//!   listener. Only a change that takes access away does, to close connections (`revocations`).
+//!   Versions are digests, so that a restarted agent sends only the delta.
 //! - `crates/mesh/xds/src/meter.rs` counts the memory of everything that is decoded and built, so
 //!   one limit applies however often a configuration repeats its inputs. Each destination is
 //!   computed separately, and the largest ones are blocked if they do not fit. Inputs are reduced
@@ -54,6 +55,7 @@
 #[macro_use]
 mod meter;
 
+mod access;
 mod access_log;
 mod api_gateway;
 mod authorization;
@@ -71,6 +73,7 @@ mod dialing;
 mod direct;
 pub mod discovery;
 mod document;
+pub mod draining;
 mod edge;
 mod encode;
 mod envoy;
@@ -92,6 +95,7 @@ mod knowledge;
 pub mod limits;
 mod listeners;
 mod load;
+mod lockout;
 mod mesh_gateway;
 #[cfg(test)]
 mod mesh_gateway_tests;
@@ -109,6 +113,7 @@ mod protections;
 mod rate_limits;
 mod report;
 mod resource;
+mod revocations;
 mod route_tables;
 mod routes;
 mod secrets;
@@ -129,6 +134,7 @@ pub use document::Document;
 pub use encode::EncodeError;
 pub use inputs::{ChainKey, InputKey, Inputs, Value};
 pub use isolation::Search;
+pub use lockout::Lockout;
 pub use meter::{Limit, TooLarge};
 pub use patches::patch_refusal;
 pub use resource::{Kind, OnRejection, Resource, Version};

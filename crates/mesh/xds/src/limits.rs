@@ -55,6 +55,24 @@ pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for a proxy to appear in the catalog, because it may start before it is registered.
 pub const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Intentions of one service with which a later change is compared, bytes.
+pub(crate) const ACCESS_BYTES_MAX: usize = 256 << 10;
+
+/// Notes in the versions of all listeners of a proxy, bytes.
+pub(crate) const NOTES_BYTES_MAX: usize = REQUEST_BYTES_MAX / 4;
+
+/// Time from the first confirmation that a proxy's token was deleted until it denies its callers.
+pub const DELETED_TOKEN_GRACE: Duration = Duration::from_secs(60);
+
+/// Time for which an agent remembers such a token. Envoy retries at least every 30 seconds.
+pub const DELETED_TOKEN_MEMORY: Duration = Duration::from_secs(120);
+
+/// Proxies that an agent lists for one such token. Further ones deny their callers too.
+pub const DELETED_TOKEN_PROXIES_MAX: usize = 16;
+
+/// Duration of a stream with such a token.
+pub const LOCKOUT_STREAM_TIME: Duration = Duration::from_secs(3);
+
 /// Interval at which the token of a stream is checked again.
 pub const AUTHORIZE_INTERVAL: Duration = Duration::from_secs(30);
 

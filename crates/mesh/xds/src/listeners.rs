@@ -267,10 +267,6 @@ pub(crate) fn public(snapshot: &Snapshot<'_>) -> Option<Json> {
             with(chain, "filters", filters(&inbound))
         };
         let mut chain = meter::scope(of_peer, meter::size);
-        // Envoy requires the names of filter chains to differ.
-        if let Some(denied) = chain["name"].as_str() {
-            chain["name"] = format!("{name} {denied}").into();
-        }
         chain["filter_chain_match"] = json!({"server_names": [name]});
         chains.push(chain);
     }
@@ -281,15 +277,15 @@ pub(crate) fn public(snapshot: &Snapshot<'_>) -> Option<Json> {
     let mut found =
         listener(PUBLIC, &snapshot.bind_host(), snapshot.bind_port(), "INBOUND", &chains);
     let plain_port = transparent::admit_plain_callers(snapshot, &mut found);
-    if chains.len() > 1 {
-        let mut inspector = tls_inspector();
-        // Callers without TLS may wait for the service to speak first.
-        inspector["filter_disabled"] = plain_port
-            .map(|port| json!({"destination_port_range": {"start": port, "end": port + 1}}))
-            .into();
-        found["listener_filters"] =
-            list(&found, "listener_filters").iter().cloned().chain([inspector]).collect();
-    }
+    // A single chain does not need it, but adding it with the first export of the service would
+    // close all connections.
+    let mut inspector = tls_inspector();
+    // Callers without TLS may wait for the service to speak first.
+    inspector["filter_disabled"] = plain_port
+        .map(|port| json!({"destination_port_range": {"start": port, "end": port + 1}}))
+        .into();
+    found["listener_filters"] =
+        list(&found, "listener_filters").iter().cloned().chain([inspector]).collect();
     Some(balanced(found, config.balance_inbound_connections))
 }
 
@@ -298,9 +294,6 @@ fn of_port(snapshot: &Snapshot<'_>, port: &Port) -> Json {
     let (inbound, mut chain) = public_chain(snapshot, &port.config, Callers::Local);
     chain["filters"] =
         inbound.filters(PUBLIC, json!({"cluster": port.cluster_name(snapshot)})).into();
-    if let Some(denied) = chain["name"].as_str() {
-        chain["name"] = format!("{} {denied}", port.target).into();
-    }
     with(chain, "filter_chain_match", json!({"application_protocols": port.names}))
 }
 
@@ -313,18 +306,7 @@ fn public_chain<'s>(
 ) -> (Inbound<'s>, Json) {
     let Snapshot { service, settings, .. } = snapshot;
     let filter_name = callers.name(crate::intentions::filter_name(config.is_http()));
-    let mut chain =
-        json!({"transport_socket": callers.tls(snapshot, secrets::shown_leaf(snapshot))});
-    if !config.is_http() {
-        // Envoy closes the open connections of a filter chain that is gone. So a new denial gives
-        // the chain another name.
-        chain["name"] = callers
-            .name(&format!(
-                "denied: {}",
-                snapshot.own_policies(callers, false).0.denied().join(", ")
-            ))
-            .into();
-    }
+    let chain = json!({"transport_socket": callers.tls(snapshot, secrets::shown_leaf(snapshot))});
     (
         Inbound {
             snapshot,

@@ -21,7 +21,7 @@ type Encoded = (String, Result<Resource, EncodeError>);
 
 impl Snapshot<'_> {
     /// Returns the filters that enforce intentions.
-    fn intention_filters<'s>(&'s self) -> Vec<Part<'s, IntentionFilter>> {
+    pub(crate) fn intention_filters<'s>(&'s self) -> Vec<Part<'s, IntentionFilter>> {
         if self.role != Role::Sidecar {
             return terminating_gateway::intention_filters(self);
         }
@@ -48,7 +48,10 @@ impl Snapshot<'_> {
             Kind::Listener => listeners::listeners(self),
             Kind::Routes => route_tables::routes(self),
         };
-        let plan = crate::patches::apply(self, kind, plan);
+        let mut plan = crate::patches::apply(self, kind, plan);
+        if kind == Kind::Listener {
+            plan.own.iter_mut().for_each(|listener| self.mark_revocations(listener));
+        }
         if kind == Kind::Listener && self.has_exclusive_ports {
             return plan.map(crate::exclusive_ports::exclusive);
         }
@@ -76,7 +79,16 @@ impl Snapshot<'_> {
             (name.to_owned(), meter::scope(|| self.encode(kind, name, &document), encoded_bytes))
         };
         let Plan { own, parts } = self.plan(kind);
-        let mut all: Vec<Encoded> = own.into_iter().map(encode).collect();
+        let note = self.note.as_str().into();
+        let annotated = |document: Json| {
+            let has_note = kind == Kind::Listener && self.takes_callers(&document);
+            let mut encoded = encode(document);
+            if has_note && let Ok(resource) = &mut encoded.1 {
+                resource.annotate(&note);
+            }
+            encoded
+        };
+        let mut all: Vec<Encoded> = own.into_iter().map(annotated).collect();
         all.extend(Part::collect(&parts, RESULTS_PART, encode, share));
         if kind == Kind::Filter {
             let encode = |it: IntentionFilter| {

@@ -31,8 +31,7 @@ pub(crate) fn public_listener(given: &Json, inbound: &Inbound<'_>, base: &Json) 
             }
             inbound.guard_requests(manager);
         }
-        let name = format!("{}{}", text(&chain, "name"), text(base, "name"));
-        (chain["name"], chain["filters"]) = (name.into(), filters.into());
+        chain["filters"] = filters.into();
         chain["transport_socket"] = base["transport_socket"].clone();
         Some(meter::counted(chain))
     };

@@ -1,5 +1,7 @@
 //! Resources of Envoy: kinds, names and versions.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use model::Json;
 
@@ -68,12 +70,15 @@ impl Kind {
     }
 }
 
+/// Separates the digest in the text of a version from a note.
+const NOTE_SEPARATOR: char = ' ';
+
 /// Version of a resource: a digest of its content, so that a restarted agent computes the same one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Version(u64);
 
 impl Version {
-    fn of(bytes: &[u8]) -> Self {
+    pub(crate) fn of(bytes: &[u8]) -> Self {
         let digest = model::digest::sha256(bytes);
         let first = digest.as_ref().first_chunk().copied().unwrap_or_default();
         Self(u64::from_be_bytes(first))
@@ -83,7 +88,13 @@ impl Version {
     /// migration, matches no content, so its resource is replaced or removed.
     #[must_use]
     pub fn parse(text: &str) -> Self {
-        u64::from_str_radix(text, 16).map_or_else(|_| Self::of(text.as_bytes()), Self)
+        let digits = text.split_once(NOTE_SEPARATOR).map_or(text, |(digits, _)| digits);
+        u64::from_str_radix(digits, 16).map_or_else(|_| Self::of(text.as_bytes()), Self)
+    }
+
+    /// Returns the [note](Resource::note) in the text of a version.
+    pub(crate) fn note_in(text: &str) -> Option<&str> {
+        text.split_once(NOTE_SEPARATOR).map(|(_, note)| note)
     }
 }
 
@@ -109,6 +120,9 @@ pub struct Resource {
     pub is_placeholder: bool,
     /// For a route table of a gateway, the search that awaits the proxy's answer to this version.
     pub search: Option<Box<Search>>,
+    /// For a listener that takes callers, the result of [`crate::Snapshot::count_revocations`]. The
+    /// proxy stores it as a part of the version.
+    pub note: Option<Arc<str>>,
 }
 
 /// Reaction to the rejection of a resource. Without one, Envoy keeps the previous version, which
@@ -149,6 +163,25 @@ impl Resource {
             on_rejection: OnRejection::Keep,
             is_placeholder: false,
             search: None,
+            note: None,
         })
+    }
+
+    /// Adds a note to the resource and its replacements. Another note makes another version, which
+    /// Envoy stores without touching the listener.
+    pub(crate) fn annotate(&mut self, note: &Arc<str>) {
+        self.version = Version(self.version.0 ^ Version::of(note.as_bytes()).0);
+        self.note = Some(Arc::clone(note));
+        if let OnRejection::Replace(next) = &mut self.on_rejection {
+            next.annotate(note);
+        }
+    }
+
+    /// Returns the version with the note, as the proxy gets it.
+    pub(crate) fn version_text(&self) -> String {
+        match &self.note {
+            Some(note) => format!("{}{NOTE_SEPARATOR}{note}", self.version),
+            None => self.version.to_string(),
+        }
     }
 }

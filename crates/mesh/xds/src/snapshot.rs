@@ -183,6 +183,11 @@ pub struct Snapshot<'a> {
     pub searches: std::collections::BTreeMap<String, crate::Search>,
     /// True if the proxy has asked for [exclusive ports](crate::exclusive_ports).
     pub has_exclusive_ports: bool,
+    /// True if the proxy has reported a long [drain time](crate::draining).
+    pub has_long_drain: bool,
+    /// Result of [`Snapshot::count_revocations`], and the same as a note for the proxy.
+    pub(crate) revocations: crate::revocations::Revocations,
+    pub(crate) note: String,
 }
 
 impl Snapshot<'_> {

@@ -405,15 +405,8 @@ impl<'s> Outside<'s> {
             Inbound { snapshot, service, settings, config, intentions, filter_name, is_forwarded };
         let statistics =
             format!("upstream.{service}.default.default.{}", snapshot.proxy.datacenter);
-        // Envoy closes the open connections of a filter chain that is gone. So a new denial gives
-        // the chain another name.
-        let denied = if config.is_http() {
-            String::new()
-        } else {
-            self.policies(callers).0.denied().join(", ")
-        };
         json!({
-            "name": format!("{name} denied: {denied}"),
+            "name": name,
             "filter_chain_match": {"server_names": [name]},
             "transport_socket": callers.tls(snapshot, &secret_name(service)),
             "filters": inbound.filters(&statistics, action),

@@ -19,6 +19,8 @@ use crate::{cluster_names, external, filters, targets};
 
 /// Default port to which outgoing connections are redirected.
 pub const OUTBOUND_PORT: u16 = 15_001;
+/// Name of the listener for outgoing connections.
+pub(crate) const LISTENER: &str = "outbound_listener";
 /// Cluster of the destinations outside of the mesh.
 pub(crate) const OUTSIDE: &str = "original-destination";
 const DEFAULTS: InputKey = InputKey::ConfigEntries { kind: EntryKind::ServiceDefaults };
@@ -196,7 +198,7 @@ pub(crate) fn listener(snapshot: &Snapshot<'_>) -> Option<Json> {
     // The addresses of an omitted service must not be taken for those outside of the mesh.
     let may_leave = may_leave_mesh(snapshot) && chains.len() == parts.len();
     let port = outbound_port(&snapshot.settings.proxy).into();
-    let mut found = envoy::listener("outbound_listener", "127.0.0.1", port, "OUTBOUND", &[]);
+    let mut found = envoy::listener(LISTENER, "127.0.0.1", port, "OUTBOUND", &[]);
     let outside =
         || filters::outbound_connections(snapshot, &format!("upstream.{OUTSIDE}"), OUTSIDE);
     found["default_filter_chain"] = json!({"filters": may_leave.then(outside)});

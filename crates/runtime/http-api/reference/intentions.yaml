@@ -72,7 +72,7 @@ endpoints:
 - name: DELETE /v1/connect/intentions/exact
   permission: '`intentions:write` for the destination'
   about: A wildcard intention or the default policy then applies.
-    [Open connections](../mesh.md#intentions) can continue.
+    [Open connections](../mesh.md#intentions) that lose access end.
   example: |
     $ curl -X DELETE 'localhost:8500/v1/connect/intentions/exact?source=web&destination=db'
     true

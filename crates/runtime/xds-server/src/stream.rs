@@ -15,14 +15,13 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tonic::{Code, Status};
 use xds::bootstrap::Fallback;
 use xds::discovery::{DeltaDiscoveryRequest, DeltaDiscoveryResponse, Node};
-use xds::exclusive_ports;
 use xds::limits::{
     AUTHORIZE_INTERVAL, CUT_OFF_TIMEOUT, HANDSHAKE_TIMEOUT, NAME_BYTES_MAX, REPORTS_MAX,
     REQUESTS_TIME_MAX, RESEND_INTERVAL,
 };
 use xds::{
     Backlog, InputKey, Inputs, Kind, Limit, Proxy, Resource, Session, Snapshot, TooLarge, Value,
-    Wanted, affected, leads_to_others, required_inputs,
+    Wanted, affected, draining, exclusive_ports, leads_to_others, required_inputs,
 };
 
 use crate::XdsContext;
@@ -31,6 +30,9 @@ use crate::grpc::{Requests, Responses, exhausted};
 use crate::registration::{NODE_NAME, Registration};
 use crate::rejections::RejectionReport;
 use crate::status::{ConfigRequest, Connected, configuration};
+
+/// Metadata of a proxy that only counts by its presence.
+const FLAGS: [&str; 3] = [Fallback::METADATA, exclusive_ports::METADATA, draining::METADATA];
 
 static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
@@ -77,6 +79,8 @@ struct Stream {
     too_expensive: u64,
     /// The proxy has asked for listeners that do not share their ports.
     has_exclusive_ports: bool,
+    /// The proxy has reported a long drain time.
+    has_long_drain: bool,
     backlog: Backlog,
     /// Time that the requests of the proxy have taken since its token was last checked.
     requests_time: Duration,
@@ -103,6 +107,7 @@ enum Topic {
     /// Omissions in the wanted inputs, in the destinations, and in each kind of resources.
     Wanted,
     Destinations,
+    Revocations,
     Resources(Kind),
 }
 
@@ -172,8 +177,8 @@ async fn run(
         return Err(Status::new(Code::Unavailable, "a new proxy first tries its own agent"));
     }
     let mut node = essentials(first.node.take())?;
-    let [has_fallback, has_exclusive_ports] = [Fallback::METADATA, exclusive_ports::METADATA]
-        .map(|key| node.metadata.as_mut().is_some_and(|it| it.fields.remove(key).is_some()));
+    let [has_fallback, has_exclusive_ports, has_long_drain] =
+        FLAGS.map(|key| node.metadata.as_mut().is_some_and(|it| it.fields.remove(key).is_some()));
     let mut session =
         CountedSession { state: Session::default(), memory: account.open(Class::Stream) };
     session.handle(first, &node.id)?;
@@ -182,6 +187,7 @@ async fn run(
     session.state.may_lack_listeners = proxy.service.is_gateway();
     let mut stream = Stream::new(Arc::clone(shared), token, account, proxy, session)?;
     stream.has_exclusive_ports = has_exclusive_ports;
+    stream.has_long_drain = has_long_drain;
     stream.authorize().await?;
     let (connected, mut views) =
         Connected::new(&shared.proxies, &node.id, &stream.proxy.identity(), version(&node));
@@ -245,14 +251,13 @@ async fn check_servers(shared: &XdsContext) -> Result<(), Status> {
 }
 
 /// Returns the parts of a proxy's description that a stream keeps.
-fn essentials(node: Option<Node>) -> Result<Node, Status> {
+pub(crate) fn essentials(node: Option<Node>) -> Result<Node, Status> {
     let mut node = node.filter(|node| !node.id.is_empty()).ok_or_else(|| {
         Status::new(Code::InvalidArgument, "the first request does not name the proxy")
     })?;
     if let Some(metadata) = &mut node.metadata {
-        let kept = [NODE_NAME, Fallback::METADATA, exclusive_ports::METADATA]
-            .map(|key| metadata.fields.remove_entry(key));
-        metadata.fields = kept.into_iter().flatten().collect();
+        let kept = FLAGS.into_iter().chain([NODE_NAME]);
+        metadata.fields = kept.filter_map(|key| metadata.fields.remove_entry(key)).collect();
     }
     let node_name = node.metadata.as_ref().and_then(|it| it.text(NODE_NAME)).unwrap_or_default();
     if node.id.len().max(node.cluster.len()).max(node_name.len()) > NAME_BYTES_MAX {
@@ -295,7 +300,7 @@ fn registration_bytes(proxy: &Proxy) -> usize {
 }
 
 /// Returns the version of Envoy that a proxy reports; empty if it does not.
-fn version(node: &Node) -> String {
+pub(crate) fn version(node: &Node) -> String {
     let version = node.user_agent_build_version.as_ref().and_then(|build| build.version.as_ref());
     version.map_or_else(String::new, |it| {
         format!("{}.{}.{}", it.major_number, it.minor_number, it.patch)
@@ -324,6 +329,7 @@ impl Stream {
             session,
             followers,
             has_exclusive_ports: false,
+            has_long_drain: false,
             must_follow: true,
             is_complete: false,
             is_too_large: false,
@@ -518,13 +524,14 @@ impl Stream {
             let mut snapshot =
                 (!self.is_too_large).then(|| Snapshot::new(&self.proxy, &self.inputs))?;
             snapshot.has_exclusive_ports = self.has_exclusive_ports;
+            snapshot.has_long_drain = self.has_long_drain;
             snapshot.searches = self.session.state.searches();
             Some((snapshot.blocked(), snapshot.ignored(), snapshot.too_expensive(), snapshot))
         };
         let Ok(read) = log.run((proxy, Topic::Destinations), limit, read) else {
             return (Vec::new(), false);
         };
-        let (blocked, ignored, mut expensive, snapshot) = match read.flatten() {
+        let (blocked, ignored, mut expensive, mut snapshot) = match read.flatten() {
             Some((blocked, ignored, expensive, it)) => (blocked, ignored, expensive, Some(it)),
             None => Default::default(),
         };
@@ -532,6 +539,15 @@ impl Stream {
         if std::mem::replace(&mut self.too_expensive, hash) != hash {
             // A change of instances can cause this, and does not outdate the listeners by itself.
             self.session.state.outdate(&Kind::ALL);
+        }
+        if self.session.state.may_change_access() {
+            let note = &mut self.session.state.note;
+            let count = || snapshot.as_mut().map(|it| it.count_revocations(note));
+            match log.run((proxy, Topic::Revocations), limit, count).map(Option::flatten) {
+                Ok(Some(next)) => *note = next,
+                Ok(None) => snapshot = None,
+                Err(TooLarge) => return (Vec::new(), false),
+            }
         }
         expensive.truncate(REPORTS_MAX);
         for destination in log.new_ones(Topic::TooExpensive, expensive) {
@@ -581,6 +597,8 @@ impl Stream {
             let compute = || {
                 let mut snapshot = Snapshot::new(&stream.proxy, &stream.inputs);
                 snapshot.has_exclusive_ports = stream.has_exclusive_ports;
+                snapshot.has_long_drain = stream.has_long_drain;
+                snapshot.count_revocations(&stream.session.state.note);
                 configuration(&snapshot)
             };
             let shown = Limit::Full(SizeLimits::get().proxy_bytes_max).run(compute);

@@ -54,6 +54,9 @@ pub struct Session {
     /// Unused clusters stay for some seconds, because Envoy fails the retry of a request whose
     /// cluster is gone. It must be false if the removal of a cluster is what denies traffic.
     pub drains_clusters: bool,
+    /// Latest result of [`crate::Snapshot::count_revocations`], which can be from an earlier
+    /// stream.
+    pub note: String,
 }
 
 #[derive(Debug, Default)]
@@ -152,6 +155,11 @@ impl Session {
             subscription.awaits_first = (kind == Kind::Cluster
                 || kind == Kind::Listener && self.may_lack_listeners)
                 && request.initial_resource_versions.is_empty();
+            if kind == Kind::Listener {
+                let versions = request.initial_resource_versions.values();
+                let note = versions.filter_map(|it| Version::note_in(it)).max();
+                note.unwrap_or_default().clone_into(&mut self.note);
+            }
             let versions = request.initial_resource_versions.into_iter();
             subscription.known =
                 versions.map(|(name, version)| (name, Some(Version::parse(&version)))).collect();
@@ -188,7 +196,7 @@ impl Session {
     /// Returns the memory for the names and rejections when they last changed, in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes + self.note.len()
     }
 
     /// Marks kinds whose resources may have changed.
@@ -254,17 +262,26 @@ impl Session {
         Kind::ALL.into_iter().any(|kind| self.is_due(kind))
     }
 
+    /// Returns whether the next responses may have filters or listeners.
+    #[must_use]
+    pub fn may_change_access(&self) -> bool {
+        self.is_due(Kind::Filter) || self.is_due(Kind::Listener)
+    }
+
     /// Returns whether a kind may have changed and need not wait. Envoy uses listeners and routes
     /// at once, so they wait for their clusters, which Envoy acknowledges when they have their
-    /// endpoints and certificates.
+    /// endpoints and certificates. Listeners also wait for filters, or a new filter chain could
+    /// admit a caller whose connections it is meant to close.
     fn is_due(&self, kind: Kind) -> bool {
         let is_pending =
             |kind| self.subscriptions.get(&kind).is_some_and(|it| it.pending.is_some());
         let awaits_clusters =
             matches!(kind, Kind::Listener | Kind::Routes) && is_pending(Kind::Cluster);
+        let awaits_filters = kind == Kind::Listener && is_pending(Kind::Filter);
         self.subscriptions.get(&kind).is_some_and(|it| it.is_outdated)
             && !is_pending(kind)
             && !awaits_clusters
+            && !awaits_filters
     }
 
     /// Returns the responses that can be sent now. `resources` computes all resources of a kind,
@@ -342,13 +359,10 @@ fn is_foreign_secret(name: &str) -> bool {
         || is_of(EntryKind::FileSystemCertificate)
 }
 
-fn discovered(resource: Resource, type_url: &str) -> DiscoveredResource {
+pub(crate) fn discovered(resource: Resource, type_url: &str) -> DiscoveredResource {
+    let version = resource.version_text();
     let value = AnyMessage { type_url: type_url.to_owned(), value: resource.bytes };
-    DiscoveredResource {
-        version: resource.version.to_string(),
-        resource: Some(value),
-        name: resource.name,
-    }
+    DiscoveredResource { version, resource: Some(value), name: resource.name }
 }
 
 impl Subscription {
