@@ -18,7 +18,10 @@ impl<'a> UrlParts<'a> {
     #[must_use]
     pub fn of(text: &'a str) -> Option<Self> {
         let (scheme, rest) = text.split_once("://")?;
-        let authority = &rest[..rest.find(['/', '?', '#']).unwrap_or(rest.len())];
+        // Parsers of URLs skip further slashes before the host.
+        let start = rest.len() - rest.trim_start_matches('/').len();
+        let authority =
+            &rest[..rest[start..].find(['/', '?', '#']).map_or(rest.len(), |it| start + it)];
         // A password with an unescaped `/`, `?` or `#` ends the authority early and looks like an
         // invalid port.
         let port = authority.rsplit(['@', ']']).next().and_then(|host| host.split_once(':'));
@@ -84,6 +87,7 @@ mod tests {
         for text in ["https://host:1/a@b", "https://[::1]/a@b", "a:b", "up?"] {
             assert_eq!(without_password(text, "*"), text);
         }
+        assert_eq!(without_password("http:///u:p@host/a", "*"), "http://*@host/a");
         assert_eq!(shown_url("u:p@host/a?key=x&next=http://b", "*"), "*@host/a?*");
     }
 

@@ -301,7 +301,7 @@ fn the_password_in_the_url_of_an_auth_method_is_hidden() {
         .call("GET", "acl/auth-method/j", &agent.token(r#"acl = "read""#), &Value::Null)
         .text();
     for text in [failed, shown] {
-        assert!(text.contains("user:") && !text.contains("PASSWORD"), "{text}");
+        assert!(text.contains("@127.0.0.1") && !text.contains("PASSWORD"), "{text}");
     }
 }
 

@@ -218,6 +218,8 @@ struct Row {
     parents: Vec<String>,
     /// Grant that also permits deleting it.
     remover: String,
+    /// True for a failing check, which the remover may also write for the same owner.
+    is_failure: bool,
 }
 
 /// Returns all objects of a state by a unique name in lower case.
@@ -259,7 +261,11 @@ fn rows(view: &View) -> BTreeMap<String, Row> {
             .map_or(format!("node {}", check.node), |it| format!("service {}", it.service.service));
         let listed =
             (!check.service_name.is_empty()).then(|| format!("service {}", check.service_name));
-        let row = Row { also: listed.into_iter().collect(), ..on(&check.node) };
+        let row = Row {
+            also: listed.into_iter().collect(),
+            is_failure: check.is_critical(),
+            ..on(&check.node)
+        };
         add(format!("check {} {}", check.node, check.check_id), check, owner, row);
     }
     for session in view.sessions() {
@@ -309,6 +315,10 @@ fn changes(before: &View, after: &View, grants: &Grants) -> Result<Vec<String>, 
         if old
             .is_some_and(|old| old.parents.iter().any(|parent| is_changed(&parent.to_lowercase())))
         {
+            continue;
+        }
+        let keeps_owner = |new: &Row| old.is_none_or(|old| old.owner == new.owner);
+        if new.is_some_and(|new| new.is_failure && has(&new.remover) && keeps_owner(new)) {
             continue;
         }
         // A transaction can remove an object and then create one with its ID.
