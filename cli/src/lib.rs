@@ -190,6 +190,7 @@ pub static COMMANDS: &[Command] = &[
     operator::raft::REMOVE_PEER,
     operator::raft::TRANSFER_LEADER,
     operator::replication::COMMAND,
+    operator::takeover::COMMAND,
     diagnose::TOP,
     operator::usage::COMMAND,
     operator::usage::INSTANCES,

@@ -5,6 +5,7 @@ pub mod raft;
 pub mod recover;
 pub mod repair;
 pub mod replication;
+pub mod takeover;
 pub mod usage;
 
 use super::command::{Command, Run, SharedFlags};

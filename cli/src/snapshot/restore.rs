@@ -8,14 +8,17 @@ use std::time::UNIX_EPOCH;
 use anyhow::{Context as _, Result, anyhow, bail};
 use bytes::Bytes;
 use client::{Client, QueryOptions, os_error_text};
+use model::printable;
+use model::restore::{AgentTokens, ReportedObject, RestoreOptions, RestoreReport};
 
 use super::progress::Progress;
 use super::save::save;
-use super::settings::{BACKUP, NO_BACKUP, RESTORE_FLAGS, source};
+use super::settings::{BACKUP, FORCE, KEEP_AGENT_TOKENS, NO_BACKUP, RESTORE_FLAGS, REVIVE, source};
 use super::store::Scratch;
 use crate::command::{Command, DATACENTER, Outcome, Report, Run, SharedFlags, error_text};
 use crate::connect::with_agent;
 use crate::flags::Parsed;
+use crate::output::table;
 
 /// Bytes read and sent at once.
 const PIECE_BYTES: usize = 256 * 1024;
@@ -27,6 +30,7 @@ pub const COMMAND: Command = Command {
     usage: "[options] FILE",
     about: "Replaces the complete state of the datacenter with a snapshot from Concord or Consul. \
             It first saves the current state to a file, with which you can undo the restore. \
+            Access that was revoked after the snapshot stays revoked, and your own token keeps working. \
             If the snapshot is invalid, the state is left unchanged. With -aws-s3-bucket, FILE is the \
             name of a snapshot in the bucket.",
     flags: RESTORE_FLAGS,
@@ -36,6 +40,13 @@ pub const COMMAND: Command = Command {
 
 fn run(parsed: &Parsed) -> Outcome {
     let name = super::file(parsed)?;
+    let agent_tokens = match (parsed.is_set(KEEP_AGENT_TOKENS), parsed.is_set(FORCE)) {
+        (false, false) => AgentTokens::Require,
+        (true, false) => AgentTokens::Keep,
+        (false, true) => AgentTokens::Drop,
+        (true, true) => bail!("Pass either -keep-agent-tokens or -force"),
+    };
+    let options = RestoreOptions { revives: parsed.is_set(REVIVE), agent_tokens };
     let source = source(parsed, |name| std::env::var(name).ok())?;
     let fetched = source
         .as_ref()
@@ -52,9 +63,46 @@ fn run(parsed: &Parsed) -> Outcome {
             let backup = backup_path(parsed, source.is_none().then_some(path))?;
             back_up(&client, datacenter, &backup).await?;
         }
-        let restored = client.snapshot_restore(datacenter, archive).await;
-        restored.map(|()| Report::line("Restored snapshot")).context("Error restoring snapshot")
+        let restored = client.snapshot_restore(datacenter, options, archive).await;
+        restored.map(|report| Report::line(describe(&report))).context("Error restoring snapshot")
     })
+}
+
+fn describe(report: &RestoreReport) -> String {
+    let list = |objects: &[ReportedObject]| {
+        let row = |it: &ReportedObject| {
+            vec![
+                it.kind.to_string(),
+                printable::line(&it.id).into(),
+                printable::line(&it.name).into(),
+            ]
+        };
+        table(&["Kind", "ID", "Name"], &Vec::from_iter(objects.iter().map(row)))
+    };
+    let mut parts = vec!["Restored snapshot".to_owned()];
+    if report.revoked_count > 0 {
+        let result =
+            if report.revived { "is valid again" } else { "stays revoked; -revive brings it back" };
+        let (count, list) = (report.revoked_count, list(&report.revoked));
+        parts.push(format!(
+            "Access that was revoked after the snapshot ({count}) {result}:\n{list}"
+        ));
+    }
+    if !report.kept.is_empty() {
+        parts.push(format!(
+            "Kept these tokens, with their roles and policies:\n{}",
+            list(&report.kept)
+        ));
+    }
+    if report.standby {
+        parts.push(
+            "The snapshot comes from other servers, so this cluster is in standby: it dials no peers, changes \
+             nothing in Vault,\nand runs no checks while those servers respond. The standby ends when an agent \
+             of the snapshot joins,\nor with `consul operator takeover`."
+                .to_owned(),
+        );
+    }
+    parts.join("\n\n")
 }
 
 /// Returns the new file for the current state. `snapshot` is the file to restore, if it is local.

@@ -131,6 +131,19 @@ pub const BACKUP: Flag = Flag::new(
 pub const NO_BACKUP: Flag =
     Flag::new("no-backup", ValueKind::Bool, "Do not save the state that the restore replaces.");
 
+pub const REVIVE: Flag = Flag::new(
+    "revive",
+    ValueKind::Bool,
+    "Bring back the tokens, intentions and other access that was revoked after the snapshot.",
+);
+pub const KEEP_AGENT_TOKENS: Flag = Flag::new(
+    "keep-agent-tokens",
+    ValueKind::Bool,
+    "Keep the tokens of running agents that the restore would lock out, with their roles and policies.",
+);
+pub const FORCE: Flag =
+    Flag::new("force", ValueKind::Bool, "Restore even if that locks out running agents.");
+
 /// The flags of `consul snapshot restore`.
 pub const RESTORE_FLAGS: &[Flag] = &[
     KEY_ID,
@@ -141,8 +154,11 @@ pub const RESTORE_FLAGS: &[Flag] = &[
     STYLE,
     SECRET_KEY,
     BACKUP,
+    FORCE,
+    KEEP_AGENT_TOKENS,
     SCRATCH,
     NO_BACKUP,
+    REVIVE,
 ];
 
 /// Settings of the command.

@@ -19,6 +19,7 @@ mod datacenters;
 mod diagnosis;
 mod dns_links;
 mod drain;
+mod drills;
 mod entrypoint;
 mod expiry;
 mod floods;

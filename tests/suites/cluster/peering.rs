@@ -8,7 +8,7 @@ use tests::dns::Question;
 use tests::{Agent, Cluster, Program, eventually};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-const MESH: &str = "-hcl=connect { enabled = true }";
+pub(crate) const MESH: &str = "-hcl=connect { enabled = true }";
 
 /// Sends a request, which must return status 200, and returns the body.
 fn send(agent: &Agent, method: &str, path: &str, body: &Value) -> Value {
@@ -32,7 +32,7 @@ fn token(agent: &Agent, name: &str) -> String {
     })
 }
 
-fn register(agent: &Agent, service: &str, status: &str) {
+pub(crate) fn register(agent: &Agent, service: &str, status: &str) {
     let check = json!({"CheckID": service, "Name": "alive", "Status": status, "ServiceID": service, "Output": "secret"});
     let body = json!({
         "Node": "outside", "Address": "10.1.2.3", "SkipNodeUpdate": false,
@@ -41,7 +41,7 @@ fn register(agent: &Agent, service: &str, status: &str) {
     agent.put_with_retry("/v1/catalog/register", &body.to_string());
 }
 
-fn export(agent: &Agent, services: &[&str], peer: &str) {
+pub(crate) fn export(agent: &Agent, services: &[&str], peer: &str) {
     let services: Vec<Value> =
         services.iter().map(|name| json!({"Name": name, "Consumers": [{"Peer": peer}]})).collect();
     agent.put_with_retry(
@@ -50,7 +50,7 @@ fn export(agent: &Agent, services: &[&str], peer: &str) {
     );
 }
 
-fn wait_for_state(agent: &Agent, name: &str, state: &str) -> Value {
+pub(crate) fn wait_for_state(agent: &Agent, name: &str, state: &str) -> Value {
     eventually(&format!("the state {state} of {name}"), TIMEOUT, || {
         let response = agent.request("GET", &format!("/v1/peering/{name}"), b"")?;
         if response.status == 200 && response.json()["State"] == state {
@@ -62,7 +62,7 @@ fn wait_for_state(agent: &Agent, name: &str, state: &str) -> Value {
 }
 
 /// Waits until a request for an imported service returns this number of instances.
-fn wait_for_rows(agent: &Agent, path: &str, count: usize) -> Value {
+pub(crate) fn wait_for_rows(agent: &Agent, path: &str, count: usize) -> Value {
     eventually(&format!("{count} rows of {path}"), TIMEOUT, || {
         let response = agent.request("GET", path, b"")?;
         let is_right =
@@ -72,7 +72,7 @@ fn wait_for_rows(agent: &Agent, path: &str, count: usize) -> Value {
 }
 
 /// Peers two clusters. The other one is named `east` in `one`, which in turn is named `west` there.
-fn establish(one: &Agent, other: &Agent) {
+pub(crate) fn establish(one: &Agent, other: &Agent) {
     let token = token(one, "east");
     let pending = send(one, "GET", "/v1/peering/east", &Value::Null);
     assert_eq!((&pending["State"], &pending["Meta"]), (&json!("PENDING"), &json!({"env": "test"})));

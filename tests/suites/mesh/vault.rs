@@ -269,3 +269,34 @@ fn a_new_cluster_renews_its_token_and_passes_on_only_what_it_has_requested() {
         agent.request("GET", "/v1/agent/connect/ca/leaf/db", b"").expect("a response").text();
     assert!(refused.contains("other names or permissions than requested"), "{refused}");
 }
+
+#[test]
+fn a_drill_changes_nothing_in_vault_until_it_takes_over() {
+    let vault = SimulatedVault::start();
+    let production = Agent::server(&Program::ours(), &["-node=production"]);
+    active_root(&production);
+    let change = json!({"Provider": "vault", "Config": vault.config("s.token")}).to_string();
+    production.put_with_retry("/v1/connect/ca/configuration", &change);
+    let snapshot = production.request_with_retry("GET", "/v1/snapshot", b"").body;
+    // The intermediate certificate of the snapshot is no longer the one in Vault.
+    let key = KeyPair::generate().expect("a key");
+    let newer = authority("newer").self_signed(&key).expect("a certificate").pem();
+    drop(production);
+    vault.mounts().issuers.insert("dc1".to_owned(), (newer.clone(), key));
+
+    let drill = Agent::server(&Program::ours(), &["-node=drill"]);
+    let renewals = vault.mounts().renewals;
+    drill.request_with_retry("PUT", "/v1/snapshot", &snapshot);
+    // The leader compares the mount after it has renewed its token.
+    eventually("two renewals of the token", TIMEOUT, || {
+        (vault.mounts().renewals >= renewals + 2).then_some(()).ok_or_else(|| drill.log())
+    });
+    assert_eq!(vault.mounts().issuers["dc1"].0, newer);
+    let refused = drill.request("PUT", "/v1/connect/ca/configuration", change.as_bytes());
+    assert!(refused.expect("a response").text().contains("consul operator takeover"));
+
+    drill.output_of(&["operator", "takeover"]);
+    eventually("a new intermediate certificate", TIMEOUT, || {
+        (vault.mounts().issuers["dc1"].0 != newer).then_some(()).ok_or_else(|| drill.log())
+    });
+}

@@ -184,7 +184,8 @@ pub fn changed_resources(world: &World) {
         if is_taken_back { Ok(()) } else { Err(rows.to_string()) }
     });
     world.stop_operator();
-    world.restore(&snapshot);
+    // The servers would otherwise keep the permissions deleted themselves.
+    world.restore_with("?revive", &snapshot);
     write("edited");
     let id = || world.consul("GET", "/v1/acl/policy/name/moved", "").json()["ID"].take();
     let restored = id();

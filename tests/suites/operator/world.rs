@@ -427,11 +427,16 @@ impl World {
 
     /// Restores a snapshot into the server agent.
     pub fn restore(&self, snapshot: &[u8]) {
+        self.restore_with("", snapshot);
+    }
+
+    /// Like [`Self::restore`], with a query string.
+    pub fn restore_with(&self, query: &str, snapshot: &[u8]) {
         let address = format!("{SERVER}:8500").parse().expect("an address");
         let response = plain::request(
             address,
             "PUT",
-            "/v1/snapshot",
+            &format!("/v1/snapshot{query}"),
             &[("X-Consul-Token", MANAGEMENT)],
             snapshot,
         );

@@ -7,11 +7,12 @@ use bytes::Bytes;
 use futures::Stream;
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Frame;
+use model::restore::{AgentTokens, RestoreOptions, RestoreReport};
 
 use crate::error::Error;
 use crate::progress::{self, stall_timeout};
 use crate::query::{QueryOptions, Target};
-use crate::transport::{Client, Method, whole};
+use crate::transport::{Client, Method, decode_response, whole};
 
 /// Maximum time without data while receiving an archive.
 const PAUSE_MAX: Duration = Duration::from_secs(120);
@@ -59,9 +60,17 @@ impl Client {
     pub async fn snapshot_restore(
         &self,
         datacenter: &str,
+        options: RestoreOptions,
         archive: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
-    ) -> Result<(), Error> {
-        let target = Target::new("/v1/snapshot").optional("dc", datacenter).text();
+    ) -> Result<RestoreReport, Error> {
+        let flags = [
+            ("revive", options.revives),
+            ("keep-agent-tokens", options.agent_tokens == AgentTokens::Keep),
+            ("force", options.agent_tokens == AgentTokens::Drop),
+        ];
+        let flags = flags.into_iter().filter_map(|(name, is_set)| is_set.then_some(name));
+        let target =
+            flags.fold(Target::new("/v1/snapshot").optional("dc", datacenter), Target::key).text();
         let (sent, counts) = tokio::sync::mpsc::unbounded_channel();
         let frames = futures::StreamExt::map(archive, move |bytes| {
             // Without a receiver, the request has ended.
@@ -73,6 +82,20 @@ impl Client {
         let reply =
             stall_timeout(RESTORE_STALL_MAX, progress::relay(counts, Box::pin(upload))).await;
         let timed_out = |_| self.timed_out(Method::Put, &target, RESTORE_STALL_MAX);
-        reply.map_err(timed_out)??.ok().map(drop)
+        let reply = reply.map_err(timed_out)??.ok()?;
+        if reply.body.is_empty() {
+            return Ok(RestoreReport::default());
+        }
+        Ok(decode_response(&target, &reply)?.rows)
+    }
+
+    /// Ends the standby of a restored cluster. Returns false if it has none.
+    ///
+    /// # Errors
+    /// If the request fails.
+    pub async fn take_over(&self, datacenter: &str) -> Result<bool, Error> {
+        let target = Target::new("/v1/operator/takeover").optional("dc", datacenter).text();
+        let reply = self.send(Method::Post, &target, Bytes::new()).await?.ok()?;
+        Ok(decode_response(&target, &reply)?.rows)
     }
 }

@@ -216,7 +216,8 @@ async fn only_a_restore_that_trickles_times_out() {
             tokio::time::sleep(Duration::from_secs(60)).await;
             (minutes < 100).then(|| (Ok(vec![b'x'; bytes].into()), minutes + 1))
         });
-        match client.snapshot_restore("", archive).await {
+        match client.snapshot_restore("", model::restore::RestoreOptions::default(), archive).await
+        {
             Ok(()) => assert!(is_complete),
             Err(error) => {
                 assert!(!is_complete && matches!(error, Error::TimedOut { .. }), "{error}");

@@ -55,6 +55,8 @@ pub struct CheckScheduler {
     number: u64,
     /// Number of comparisons with the state.
     pass: u64,
+    /// See [`View::probes_paused_below`].
+    paused_below: u64,
 }
 
 impl CheckScheduler {
@@ -73,6 +75,7 @@ impl CheckScheduler {
             last_tick: None,
             number: 0,
             pass: 0,
+            paused_below: 0,
         }
     }
 
@@ -102,6 +105,7 @@ impl CheckScheduler {
     /// Adds and removes checks, so that they match the checks of a state.
     pub fn compare(&mut self, view: &View, now: Instant) -> Notices {
         self.pass += 1;
+        self.paused_below = view.probes_paused_below();
         view.shared_checks().for_each(|check| drop(self.track(check, now)));
         // All servers run shared checks, whereas external ones may have a single runner.
         if view.shared_check_count() > 0 {
@@ -143,6 +147,9 @@ impl CheckScheduler {
         }
         let is_queued = self.entries.remove(&key).is_some_and(|old| old.is_queued);
         let planned = plan(check, &self.settings.targets).transpose()?;
+        if check.create_index < self.paused_below && matches!(planned, Ok(Plan::Probe { .. })) {
+            return None;
+        }
         let mut entry = Entry::new(Arc::clone(check), planned, &self.settings, now);
         (entry.pass, entry.is_queued) = (self.pass, is_queued);
         match &entry.plan {

@@ -55,6 +55,7 @@ mod quote;
 mod register;
 mod replication;
 pub mod reserved;
+pub mod restore;
 mod service;
 
 mod service_kind;

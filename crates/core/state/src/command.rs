@@ -185,7 +185,7 @@ pub enum CommandError {
 }
 
 /// Maximum size of the last command of a restore with its origin, in bytes. Larger restore commands
-/// are chunks, which are applied quickly and do not have to be decoded first.
+/// of the first level are chunks, which are applied quickly and do not have to be decoded first.
 const RESTORE_FINISH_BYTES_MAX: usize = 512;
 /// Body of [`Command::PutConfigEntry`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -372,6 +372,10 @@ impl Command {
                 Level::ROUTE_EXTENSIONS
             }
             Self::KvCopy(copy) if copy.is_by_segment => Level::SEGMENT_COPIES,
+            Self::Restore(RestoreChange {
+                step: RestoreStep::Replace(_) | RestoreStep::Original { .. } | RestoreStep::TakeOver,
+                ..
+            }) => Level::REVOCATIONS,
             Self::Register(_)
             | Self::Deregister(_)
             | Self::KvChange(_)
@@ -482,10 +486,11 @@ impl Command {
     /// Returns whether applying the command can take seconds and should not block other tasks.
     #[must_use]
     pub fn takes_long(bytes: &[u8]) -> bool {
-        let is_finish = |bytes| matches!(Self::decode(bytes), Ok(Self::Restore(it)) if it.step == RestoreStep::Finish);
+        let is_finish =
+            |bytes| matches!(Self::decode(bytes), Ok(Self::Restore(it)) if it.step.is_last());
         bytes.get(1) == Some(&MIGRATION)
             || bytes.get(1) == Some(&RESTORE)
-                && bytes.len() < RESTORE_FINISH_BYTES_MAX
+                && (bytes.len() < RESTORE_FINISH_BYTES_MAX || Level::of(bytes) > Level::FIRST)
                 && is_finish(bytes)
     }
 

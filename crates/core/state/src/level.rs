@@ -12,6 +12,7 @@
 //! | 11 and 12 | unused |
 //! | 13 | API gateways and their routes have settings that Consul does not have |
 //! | 14 | a session can be bound to its own critical check; a restore records the lineage of the state; a copy of keys matches whole path segments |
+//! | 15 | deleted grants are recorded and stay deleted in a restore; a restore can keep tokens, raise the index to the clock, and begin a standby |
 //!
 //! A few commands have another effect at level 1: for example, revoked management tokens are not
 //! recorded yet. These rules must stay, because each log begins at level 1, and a replay must
@@ -50,8 +51,10 @@ impl Level {
     pub const LINEAGE: Self = Self(14);
     /// Level from which a copy of keys matches whole path segments, and keeps existing values.
     pub const SEGMENT_COPIES: Self = Self(14);
+    /// Level from which all revocations are recorded, and a restore follows a plan of the leader.
+    pub const REVOCATIONS: Self = Self(15);
     /// Highest level of this program.
-    pub const SUPPORTED: Self = Self::LINEAGE;
+    pub const SUPPORTED: Self = Self::REVOCATIONS;
 
     /// Returns the level of an encoded command.
     #[must_use]

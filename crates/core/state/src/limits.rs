@@ -41,6 +41,13 @@ pub const SWITCH_INDEX_MARGIN: u64 = 1_000_000;
 /// added.
 pub(crate) const REVOCATIONS_MAX: usize = 4096;
 
+/// Number of recorded revocations of grants above which the older half is forgotten. A change needs
+/// a new [`crate::Level`].
+pub const REVOKED_GRANTS_MAX: u64 = 32_768;
+
+/// Maximum length of a name or description in the report of a restore, in bytes.
+pub(crate) const REPORTED_NAME_BYTES_MAX: usize = 256;
+
 /// Limit on the cost of a request, with the words for its error.
 ///
 /// The following limits decide whether a command is applied, so a change needs a new

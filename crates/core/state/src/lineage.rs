@@ -55,6 +55,20 @@ impl Tables {
         })
     }
 
+    /// Like [`Self::descends_from`], for the datacenter of the nodes of `earlier`. Its other data IDs
+    /// are those of the sources of its replication.
+    pub(crate) fn descends_from_any(&self, earlier: &Self) -> bool {
+        let node = earlier.nodes.iter().find(|it| !it.datacenter.is_empty());
+        node.is_some_and(|it| self.descends_from(earlier, &it.datacenter))
+    }
+
+    /// Returns whether this cluster is certain to have saved `snapshot` itself. It also descends from
+    /// the snapshots of others that it has restored, but such a restore has raised its indexes.
+    pub(crate) fn has_written(&self, snapshot: &Self) -> bool {
+        (self.restored.offset == 0 || self.lineage.branch == snapshot.lineage.branch)
+            && self.descends_from_any(snapshot)
+    }
+
     /// Returns the lineage after this state is replaced by `snapshot` in the restore `id`.
     pub(crate) fn lineage_after(&self, snapshot: &Self, id: u64) -> Lineage {
         let mut known: Vec<Position> = Vec::new();

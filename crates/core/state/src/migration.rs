@@ -21,7 +21,7 @@ use crate::limits::{LOCK_DELAY_MAX_NANOS, SWITCH_INDEX_MARGIN};
 use crate::migration_step::{Migration, MigrationStep};
 use crate::outcome::Outcome;
 use crate::radix::{Stamp, Tree};
-use crate::restore::{Chunks, RestoreStep};
+use crate::restore::Chunks;
 use crate::snapshot::{self as record, Snapshot};
 use crate::source::Table;
 use crate::tables::{Draft, Tables};
@@ -188,7 +188,7 @@ impl Tables {
     pub(crate) fn admits(&self, command: &Command) -> bool {
         self.migration.is_none_or(|migration| migration.phase == MigrationPhase::Switched)
             || match command {
-                Command::Restore(change) => change.step != RestoreStep::Finish,
+                Command::Restore(change) => !change.step.is_last(),
                 Command::Migration(_)
                 | Command::Checkpoint(_)
                 | Command::ReapLockDelays { .. }
@@ -297,7 +297,7 @@ mod tests {
     use model::{KvChange, KvVerb, Registration, Session};
 
     use super::*;
-    use crate::{RestoreChange, Source, Store};
+    use crate::{RestoreChange, RestoreStep, Source, Store};
 
     fn run(store: &mut Store, command: &Command) -> Outcome {
         let index = store.index() + 1 - store.snapshot().tables().restored.offset;

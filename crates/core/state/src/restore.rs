@@ -10,13 +10,15 @@ use std::io::{self, Read};
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
+use model::Timestamp;
 use serde::{Deserialize, Serialize};
 
 /// Step of a restore.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RestoreChange {
     /// ID of the restore: its start on the leader's clock, in nanoseconds since the Unix epoch. A
-    /// new restore replaces an unfinished one.
+    /// new restore replaces an unfinished one. For a change of the standby, it is
+    /// [`crate::Standby::since`].
     pub id: u64,
     /// Operation.
     pub step: RestoreStep,
@@ -38,6 +40,37 @@ pub enum RestoreStep {
     Finish,
     /// Abort the restore and discard the chunks.
     Abort,
+    /// Like `Finish`, and follow a plan.
+    Replace(RestorePlan),
+    /// Record whether the servers of the restored snapshot still respond.
+    Original {
+        /// True if one of them has responded.
+        is_running: bool,
+    },
+    /// End the standby.
+    TakeOver,
+}
+
+impl RestoreStep {
+    /// Returns whether the step replaces the state.
+    #[must_use]
+    pub fn is_last(&self) -> bool {
+        matches!(self, Self::Finish | Self::Replace(_))
+    }
+}
+
+/// Decisions of the leader about a restore.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RestorePlan {
+    /// True to bring back the grants that were revoked after the snapshot.
+    pub revives: bool,
+    /// Accessor IDs of the tokens that stay as they are, with their roles and policies.
+    pub kept_tokens: Vec<String>,
+    /// True if a current server has the ID or the address of a server that saved the snapshot.
+    pub is_from_own_servers: bool,
+    /// Time on the leader's clock.
+    pub time: Timestamp,
 }
 
 /// Chunks of a restore in progress.

@@ -88,6 +88,7 @@ fn dump(tables: &Tables) -> Vec<Dumped> {
         restored,
         lineage,
         migration: _, // No command of these tests begins one; `migration` has its own.
+        standby: _,   // The integration tests of restores cover it.
         staged,
         nodes,
         node_ids,

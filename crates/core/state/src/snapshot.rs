@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use model::agentless::ProbedCheck;
+use model::restore::ReportedObject;
 use model::{
     HealthCheck, HeldLock, ImportedService, Key, KvEntry, LockDelay, Node, NodeCoordinate,
     NodeName, NodeService, Peering, PreparedQuery, Session,
@@ -28,7 +29,7 @@ use crate::level::Level;
 use crate::limits::SNAPSHOT_RECORD_BYTES_MAX;
 use crate::lineage::Lineage;
 use crate::read_limits::{ReadLimits, ReadUsage};
-use crate::restore::{Chunk, Restored, Staged};
+use crate::restore::{Chunk, RestorePlan, Restored, Staged};
 use crate::tables::{AclTables, BOOTSTRAP, Draft, HistoryState, KeyHistory, Tables};
 
 const MAGIC: &[u8; 8] = b"concord\0";
@@ -66,6 +67,7 @@ pub(crate) const PREPARED_QUERY: u8 = 22;
 const PEERING: u8 = 70;
 const IMPORTED_SERVICE: u8 = 72;
 const MIGRATION: u8 = 82;
+const STANDBY: u8 = 84;
 // Programs that know no levels can skip these, because level 2 adds no data of users.
 const LEVEL: u8 = IGNORABLE | 80;
 const DATA_IDS: u8 = IGNORABLE | 81;
@@ -165,6 +167,21 @@ impl Snapshot {
         Self { tables: draft.tables }
     }
 
+    /// Returns the access and the standby after this snapshot has replaced `live`, and the grants
+    /// that were revoked after the snapshot. Changes nothing.
+    #[must_use]
+    pub fn rehearse(
+        &self,
+        live: &crate::View,
+        plan: &RestorePlan,
+    ) -> (crate::View, Vec<ReportedObject>) {
+        let mut draft = Draft::trial(&self.tables);
+        let next = live.index().max(self.index()) + 1;
+        let revoked = crate::apply::follow_plan(&mut draft, next, &live.tables, plan);
+        draft.tables.index = next;
+        (crate::View { tables: draft.tables }, revoked)
+    }
+
     /// Returns a view of the state. Takes constant time.
     #[must_use]
     pub fn view(&self) -> crate::View {
@@ -240,6 +257,9 @@ impl Snapshot {
         }
         if let Some(migration) = &self.tables.migration {
             out.record(MIGRATION, migration)?;
+        }
+        if let Some(standby) = &self.tables.standby {
+            out.record(STANDBY, standby)?;
         }
         for node in self.tables.nodes.iter() {
             out.record(NODE, node)?;
@@ -496,6 +516,7 @@ fn name(kind: u8) -> Option<&'static str> {
         KEY_HISTORY => "History of a key",
         RESTORED => "Restored",
         MIGRATION => "Migration",
+        STANDBY => "Standby",
         SESSION => "Session",
         HELD_LOCK => "Held lock",
         LOCK_DELAY => "Lock delay",
@@ -559,6 +580,7 @@ pub(crate) fn read_record(
         KEY_HISTORY => draft.insert_history(decode::<KeyHistory>(body).map_err(malformed)?),
         RESTORED => draft.tables.restored = decode(body).map_err(malformed)?,
         MIGRATION => draft.tables.migration = Some(decode(body).map_err(malformed)?),
+        STANDBY => draft.tables.standby = Some(decode(body).map_err(malformed)?),
         STAGED => {
             let StagedRecord { id, bytes } = decode(body).map_err(malformed)?;
             let staged = draft

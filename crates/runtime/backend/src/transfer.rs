@@ -114,8 +114,7 @@ impl Transfers {
         act(&mut self.open.lock())
     }
 
-    fn open(&self, way: TransferKind) -> Result<u64, RequestError> {
-        let number = rand::random();
+    fn open(&self, number: u64, way: TransferKind) -> Result<u64, RequestError> {
         let is_open = self.with(|open| {
             let has_capacity = open.len() < TRANSFERS_MAX;
             if has_capacity {
@@ -152,7 +151,7 @@ impl Transfers {
         make: impl FnOnce(PieceWriter) -> io::Result<()> + Send + 'static,
     ) -> Result<u64, RequestError> {
         let (sender, pieces) = mpsc::channel(PIECES_WAITING);
-        let number = self.open(TransferKind::Out(pieces.into()))?;
+        let number = self.open(rand::random(), TransferKind::Out(pieces.into()))?;
         tokio::task::spawn_blocking(move || {
             // Without the end marker, the receiver knows that the transfer is incomplete.
             if make(PieceWriter { pieces: sender.clone(), buffer: Vec::new() }).is_ok() {
@@ -172,9 +171,10 @@ impl Transfers {
         F: Future<Output = Result<(), RequestError>> + Send + 'static,
     {
         let (sender, pieces) = mpsc::channel(PIECES_WAITING);
-        let done =
-            tokio::spawn(take(PieceReader { pieces, current: Bytes::new(), is_whole: false }));
-        self.open(TransferKind::In(sender, Some(done).into()))
+        let transfer = rand::random();
+        let reader = PieceReader { transfer, pieces, current: Bytes::new(), is_whole: false };
+        let done = tokio::spawn(take(reader));
+        self.open(transfer, TransferKind::In(sender, Some(done).into()))
     }
 
     /// Starts the idle time of a transfer again, and returns the transfer if it is open.
@@ -266,6 +266,8 @@ impl Write for PieceWriter {
 
 /// Reader for received chunks. It blocks until data arrives, so it must run on its own thread.
 pub struct PieceReader {
+    /// Number of the transfer.
+    pub transfer: u64,
     pieces: mpsc::Receiver<Piece>,
     current: Bytes,
     is_whole: bool,

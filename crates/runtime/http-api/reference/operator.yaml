@@ -114,13 +114,24 @@ endpoints:
 - name: PUT /v1/snapshot
   permission: '`acl:write`'
   about: |-
-    If the archive is invalid, nothing changes.
+    If the archive is invalid, nothing changes. Access that you have revoked after the snapshot
+    [stays revoked](../../operations/snapshots.md#access-after-a-restore), and a restore that would lock
+    out running agents gets status 400. The response lists the differences from the snapshot, and is
+    empty if there are none.
 
     > [!WARNING]
-    > All writes after the snapshot are lost, and tokens that you have deleted since then are valid again.
+    > All other writes after the snapshot are lost.
   request: an archive from Concord or Consul.
   example: |
     $ curl -X PUT localhost:8500/v1/snapshot --data-binary @backup.snap
+
+- name: POST /v1/operator/takeover
+  permission: '`acl:write`'
+  about: Ends the [standby](../../operations/snapshots.md#drills-and-recoveries) of a cluster that has
+    restored the snapshot of other servers. Returns `false` if the cluster is not in standby.
+  example: |
+    $ curl -X POST localhost:8500/v1/operator/takeover
+    false
 
 - name: POST /v1/operator/keyring
   permission: '`keyring:write`'

@@ -349,6 +349,7 @@ pub static ROUTES: &[Route] = routes! {
     "/v1/operator/server-secret/rotate": OWN => {
         POST Servers in Cluster ["dc"] => operator::rotate_secret,
     }
+    "/v1/operator/takeover": OWN => { POST Servers in Cluster ["dc"] => snapshot::take_over }
     "/v1/operator/migration": OWN => {
         GET Servers in Cluster ["dc"] => migration::control(MigrationRequest::Status),
     }
@@ -367,7 +368,7 @@ pub static ROUTES: &[Route] = routes! {
 
     "/v1/snapshot": OWN => {
         GET Servers in Cluster ["dc stale"] => snapshot::save,
-        PUT Servers in Cluster ["dc"] => snapshot::restore,
+        PUT Servers in Cluster ["dc revive keep-agent-tokens force"] => snapshot::restore,
     }
 
     "/v1/config": DATA => { PUT Servers ["dc cas"] => mesh::config::put }

@@ -7,6 +7,7 @@ use bytes::{Bytes, BytesMut};
 use futures::stream;
 use http::{HeaderValue, StatusCode};
 use model::ServerId;
+use model::restore::{AgentTokens, RestoreOptions, RestoreReport};
 use server::operation::{self, Transfer};
 use server::request::RequestError;
 
@@ -47,7 +48,14 @@ pub async fn restore(call: &mut Call<'_>) -> HttpResult {
     if call.query.has("stale") {
         return Err(Failure::internal("stale not allowed for restore"));
     }
-    let Transfer { server, transfer, .. } = call.send(operation::restore_snapshot()).await?;
+    let agent_tokens = match (call.query.has("keep-agent-tokens"), call.query.has("force")) {
+        (false, false) => AgentTokens::Require,
+        (true, false) => AgentTokens::Keep,
+        (false, true) => AgentTokens::Drop,
+        (true, true) => return Err(Failure::bad_request("pass either keep-agent-tokens or force")),
+    };
+    let options = RestoreOptions { revives: call.query.has("revive"), agent_tokens };
+    let Transfer { server, transfer, .. } = call.send(operation::restore_snapshot(options)).await?;
     let backend = call.state.backend.clone();
     let token = call.token();
     let remote_target = remote_target(call, &server);
@@ -70,7 +78,16 @@ pub async fn restore(call: &mut Call<'_>) -> HttpResult {
         backend.push(&server, push(Piece::Bytes(gathered.freeze()))).await?;
     }
     backend.push(&server, push(Piece::End)).await?;
-    Ok(Reply::empty(StatusCode::OK))
+    // The restore has succeeded, even if an older or another leader has no report.
+    match call.send(operation::restore_report(transfer)).await {
+        Ok(Some(report)) if *report != RestoreReport::default() => Reply::json_of(&report),
+        _ => Ok(Reply::empty(StatusCode::OK)),
+    }
+}
+
+/// `POST /v1/operator/takeover`: ends the standby of a restored cluster.
+pub async fn take_over(call: &mut Call<'_>) -> HttpResult {
+    Ok(Reply::boolean(call.send(operation::take_over()).await?))
 }
 
 /// Returns the target of a transfer to another datacenter, if applicable.

@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 use archive::{Server, SnapshotInfo};
 use bytes::Bytes;
 use server::request::RequestError;
-use state::{Command, Outcome, RestoreChange, RestoreStep};
+use state::{Command, Outcome, RestoreChange, RestorePlan, RestoreStep};
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 
@@ -49,7 +49,8 @@ impl RaftNode {
     }
 
     /// Replaces the state of all servers. `size` is the approximate size of the state, in bytes.
-    /// `thread` is the one that has read it, if any.
+    /// `thread` is the one that has read it, if any. Without a `plan`, the restore needs no feature
+    /// level, and brings back revoked access.
     ///
     /// # Errors
     /// Returns the cause of the failure. The state has not changed, unless the message says that
@@ -58,6 +59,7 @@ impl RaftNode {
         &self,
         state: state::Snapshot,
         size: u64,
+        plan: Option<RestorePlan>,
         thread: Weak<RestoreThread>,
     ) -> Result<(), RequestError> {
         let Ok(_only) = self.restoring.try_lock() else {
@@ -69,7 +71,8 @@ impl RaftNode {
         self.require_level(state.level()).await.map_err(unchanged)?;
         let id = u64::try_from(since_epoch().as_nanos()).unwrap_or(u64::MAX);
         self.staging.finish_on(thread);
-        let done = self.bring_in(id, state).await;
+        let done =
+            self.bring_in(id, state, plan.map_or(RestoreStep::Finish, RestoreStep::Replace)).await;
         if done.is_err() {
             // If this fails too, the next leader aborts the restore.
             let _ = self.take_step(id, RestoreStep::Abort).await;
@@ -106,7 +109,12 @@ impl RaftNode {
         self.propose_within(last(id).encode().into(), FINISH_TIMEOUT).await.map_err(unchanged)
     }
 
-    async fn bring_in(&self, id: u64, state: state::Snapshot) -> Result<(), RequestError> {
+    async fn bring_in(
+        &self,
+        id: u64,
+        state: state::Snapshot,
+        last: RestoreStep,
+    ) -> Result<(), RequestError> {
         self.take_step(id, RestoreStep::Begin).await?;
         let (sender, mut chunks) = mpsc::channel(CHUNKS_WAITING);
         let writing = blocking::run_blocking(move || {
@@ -129,12 +137,11 @@ impl RaftNode {
         written
             .and_then(|written| written)
             .map_err(|error| RequestError::failed(error.to_string()))?;
-        self.take_step(id, RestoreStep::Finish).await
+        self.take_step(id, last).await
     }
 
     async fn take_step(&self, id: u64, step: RestoreStep) -> Result<(), RequestError> {
-        let limit =
-            if step == RestoreStep::Finish { FINISH_TIMEOUT } else { rpc::limits::CALL_TIMEOUT };
+        let limit = if step.is_last() { FINISH_TIMEOUT } else { rpc::limits::CALL_TIMEOUT };
         let command = Command::Restore(RestoreChange { id, step }).encode();
         match self.propose_within(command.into(), limit).await {
             Ok(Outcome::Error(text)) => Err(RequestError::failed(text)),

@@ -107,6 +107,7 @@ impl Server {
         };
         authorized().map_err(ProposeError::Failed)?;
         let _changing = self.authority.changing.lock().await;
+        self.require_own_vault().map_err(ProposeError::Failed)?;
         let prepare = async {
             let old = self.raft.reader().load().mesh_ca().cloned().ok_or(CaError::NoRoot)?;
             let changed =

@@ -1,5 +1,6 @@
 //! Requests about the cluster: those that any server can answer, and those that need the leader.
 
+use model::restore::RestoreOptions;
 use model::{ErrorReason, ServerId, SessionId, Token};
 use raft::leadership::Route;
 use raft::node::ProposeError;
@@ -105,6 +106,8 @@ impl Server {
                 }
                 Cluster::SaveSnapshot { stale: false }
                 | Cluster::RestoreSnapshot
+                | Cluster::Restore(_)
+                | Cluster::IsTokenDeleted
                 | Cluster::RaftConfiguration { stale: false }
                 | Cluster::RemovePeer { .. }
                 | Cluster::TransferLeader { .. }
@@ -167,7 +170,10 @@ impl Server {
         let has_csr = matches!(cluster, Cluster::SignCertificate { .. });
         let permit =
             if has_csr { Some(self.pool.admission().throttle(("CSR", token)).await) } else { None };
-        self.check_cluster(token, cluster).map_err(ProposeError::Failed)?;
+        // A deleted token cannot be resolved.
+        if !matches!(cluster, Cluster::IsTokenDeleted) {
+            self.check_cluster(token, cluster).map_err(ProposeError::Failed)?;
+        }
         drop(permit);
         match cluster {
             Cluster::RaftConfiguration { .. } => {
@@ -215,7 +221,11 @@ impl Server {
             }
             Cluster::RestoreSnapshot => {
                 self.raft.ready_to_read(Consistency::Default).await?;
-                self.begin_restore(self.context_of(token)).map_err(ProposeError::Failed)
+                self.begin_restore(token, RestoreOptions::default()).map_err(ProposeError::Failed)
+            }
+            Cluster::Restore(request) => Box::pin(self.handle_restore(token, *request)).await,
+            Cluster::IsTokenDeleted => {
+                Box::pin(self.is_token_deleted(token)).await.map(Response::IsTokenDeleted)
             }
             Cluster::Leader
             | Cluster::Availability

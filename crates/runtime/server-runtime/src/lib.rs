@@ -31,6 +31,7 @@ mod query_failover;
 mod reads;
 pub mod replication;
 mod request_log;
+mod restore;
 mod route_health;
 mod routing;
 mod rpc_handler;

@@ -106,9 +106,9 @@ impl Server {
         Ok(())
     }
 
-    /// Gives the data of this datacenter an identity, before another one replicates it for the
-    /// first time, and before its first shared registration.
-    pub(super) async fn identify_data(&self) {
+    /// Gives the data of this datacenter an identity, at the latest before another one replicates it
+    /// for the first time, and before its first shared registration.
+    pub(crate) async fn identify_data(&self) {
         let id = DataId(rand::random_range(1..=u64::MAX));
         if let Err(ProposeError::Failed(error)) = self.record_first_id(&self.datacenter, id).await {
             // The next request tries again. Replicas that know an identity accept no data without

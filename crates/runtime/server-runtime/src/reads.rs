@@ -245,6 +245,11 @@ impl Server {
         query: &Query,
         done: Consistency,
     ) -> Result<Response, RequestError> {
+        if let Query::NodeDump { node } = query
+            && let Ok(caller) = self.guard.caller(&self.raft.reader().load(), token, now())
+        {
+            self.restores.agent_tokens.note(node, &caller);
+        }
         let started = Instant::now();
         let reading = blocking::read_now(
             self.raft.reader(),

@@ -35,6 +35,7 @@ use crate::migrator::Migrator;
 use crate::offer::AcceptedOffer;
 use crate::peering::contacts::PeerContacts;
 use crate::peering::deferred::DeferredImports;
+use crate::restore::Restores;
 use crate::schedule::Schedule;
 use crate::sessions::SessionClocks;
 use crate::subscriptions::Subscriptions;
@@ -67,6 +68,7 @@ pub struct Server {
     pub(super) sessions: SessionClocks,
     pub(super) schedule: Schedule,
     pub(super) transfers: Transfers,
+    pub(super) restores: Arc<Restores>,
     pub(super) guard: Guard,
     pub(super) logins: Logins,
     /// File with the reset index of the ACL bootstrap, written by an operator.
@@ -213,6 +215,7 @@ impl Server {
             sessions: config.sessions,
             schedule: config.schedule,
             transfers: Transfers::default(),
+            restores: Arc::default(),
             guard: config.guard,
             logins: Logins::default(),
             bootstrap_reset: config.bootstrap_reset,

@@ -6,18 +6,23 @@ use std::sync::Arc;
 
 use archive::ArchiveError;
 use backend::transfer::{Piece, PieceReader, Pull, Push, RemoteTarget};
-use budget::RequestContext;
+use model::Token;
+use model::restore::{RestoreOptions, RestoreReport};
 use raft::RestoreThread;
 use raft::leadership::Route;
 use rpc::message;
 use rpc::transfer::{ChunkCall, call_server, decode};
 use server::request::{Cluster, Consistency, ReadMeta, RequestError, Response};
-use state::{ReadLimits, SnapshotError};
+use state::{Level, ReadLimits, SnapshotError};
 
+use crate::restore::{Planner, STANDBY};
 use crate::server::Server;
 
 /// Divisor of the resource limit for data that gives the part which a restore leaves free.
 const RESTORE_SPARE_PART: u64 = 8;
+
+/// Maximum number of revoked objects that a restore names in the log.
+const LOGGED_OBJECTS_MAX: usize = 100;
 
 impl Server {
     /// Starts a transfer with the current state of this server.
@@ -76,14 +81,24 @@ impl Server {
     }
 
     /// Starts a transfer for a snapshot to restore.
-    pub(super) fn begin_restore(&self, context: RequestContext) -> Result<Response, RequestError> {
+    pub(super) fn begin_restore(
+        &self,
+        token: &Token,
+        options: RestoreOptions,
+    ) -> Result<Response, RequestError> {
+        let context = self.context_of(token);
+        let planner = self.planner(token.clone(), options);
+        let restores = Arc::clone(&self.restores);
         let raft = self.raft().clone();
         let size_max = raft.reader().load().replacement_size_max(self.quota());
         let datacenter = self.datacenter.clone();
         let shares_services = self.schedule.settings.shares_services;
         let transfer = self.transfers().receive(move |pieces| async move {
             let before = raft.reader().load().data_id(&datacenter);
-            context.scope(restore(&raft, pieces, size_max)).await?;
+            let transfer = pieces.transfer;
+            let report = context.scope(restore(&raft, pieces, size_max, planner)).await?;
+            log_report(&report);
+            *restores.last.lock() = Some((transfer, report));
             if shares_services && raft.reader().load().data_id(&datacenter) != before {
                 tracing::warn!(target: "agent::server", "the snapshot comes from other servers, so the shared instances that registered there after it are unknown: restart the applications that have started since the snapshot");
             }
@@ -97,7 +112,8 @@ async fn restore(
     raft: &raft::RaftNode,
     pieces: PieceReader,
     size_max: u64,
-) -> Result<(), RequestError> {
+    planner: Planner,
+) -> Result<RestoreReport, RequestError> {
     let failed = |text: String| RequestError::failed(text);
     let thread = Arc::new(RestoreThread::start().map_err(|error| failed(error.to_string()))?);
     thread.run(platform::release_freed_memory).await.map_err(|error| failed(error.to_string()))?;
@@ -131,11 +147,38 @@ async fn restore(
     }
     let id = opened.meta.id;
     let index = opened.state.index();
-    tracing::info!(target: "agent::server", id, index, size, "restoring a snapshot");
     let state = opened.state.with_bootstrap(raft.reader().load().acl_bootstrap_index());
-    raft.restore(state, size, Arc::downgrade(&thread)).await?;
+    let (plan, report) = if raft.supports(Level::REVOCATIONS).await {
+        let (live, state) = (raft.reader().view(), state.clone());
+        let savers = opened.meta.configuration.servers;
+        let planned = thread.run(move || planner.plan(&live, &state, &savers)).await;
+        let (plan, report) = planned.map_err(|error| failed(error.to_string()))??;
+        (Some(plan), report)
+    } else if planner.options.agent_tokens == model::restore::AgentTokens::Keep {
+        return Err(failed(
+            "not all servers can keep tokens in a restore: upgrade them; nothing was changed"
+                .to_owned(),
+        ));
+    } else {
+        tracing::warn!(target: "agent::server", "not all servers are upgraded, so this restore brings back revoked access");
+        (None, RestoreReport::default())
+    };
+    tracing::info!(target: "agent::server", id, index, size, "restoring a snapshot");
+    raft.restore(state, size, plan, Arc::downgrade(&thread)).await?;
     tracing::info!(target: "agent::server", id, "restored a snapshot");
-    Ok(())
+    Ok(report)
+}
+
+fn log_report(report: &RestoreReport) {
+    for object in report.revoked.iter().take(LOGGED_OBJECTS_MAX) {
+        tracing::warn!(
+            target: "agent::server", kind = %object.kind, id = object.id, revived = report.revived,
+            total = report.revoked_count, "the snapshot has access that was revoked after it"
+        );
+    }
+    if report.standby {
+        tracing::warn!(target: "agent::server", "restored peerings, Vault mounts and checks are not used: {STANDBY}");
+    }
 }
 
 /// Returns the memory for a new state beside the current one, in bytes. A server that runs out of

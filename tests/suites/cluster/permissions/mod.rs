@@ -3,6 +3,7 @@
 mod random;
 mod reads;
 mod registration;
+mod restores;
 mod revocation;
 mod writes;
 

@@ -182,6 +182,8 @@ pub fn check_cluster(view: &View, caller: &Caller, request: &Cluster) -> Result<
         | Cluster::DatacenterCoordinates => return Ok(()),
         // Each view is authorized with its own token.
         Cluster::Subscribe(_) => return Ok(()),
+        // It only reveals the fate of the secret that the caller holds.
+        Cluster::IsTokenDeleted => return Ok(()),
         Cluster::Replication { is_of_acls: true } => return Ok(()),
         Cluster::SignCertificate { request } => return mesh::check_signing(caller, request),
         Cluster::RenewSession { id } => return check::session(view, caller, id),
@@ -217,7 +219,7 @@ pub fn check_cluster(view: &View, caller: &Caller, request: &Cluster) -> Result<
             Agentless::Exchange(_) => return caller.require(Acl, "", Change),
         },
         // A snapshot contains all secrets.
-        Cluster::SaveSnapshot { .. } | Cluster::RestoreSnapshot => {
+        Cluster::SaveSnapshot { .. } | Cluster::RestoreSnapshot | Cluster::Restore(_) => {
             return caller.require(Acl, "", Change);
         }
         Cluster::RaftConfiguration { .. }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use connect_ca::IssuedCertificate;
 use model::agentless::{self, List, Origin, Reply, Report, SharedChange, Work};
+use model::restore::{RestoreOptions, RestoreReport};
 use model::{
     AclToken, AutopilotConfig, AutopilotHealth, AutopilotState, DatacenterCoordinates, KvChange,
     MigrationStatus, NodeName, RaftConfiguration, Replication, ServerId, ServiceName, ServiceUsage,
@@ -17,7 +18,9 @@ use crate::request::acl::AclWrite;
 use crate::request::migration::{Forwarded, MigrationReply, MigrationRequest};
 use crate::request::peering::{PeerCall, PeerReply, PeeringRequest};
 use crate::request::views::{Invalidations, SubscriptionPoll};
-use crate::request::{Action, Availability, Cluster, KeyOperation, ReadMeta, Response, Write};
+use crate::request::{
+    Action, Availability, Cluster, KeyOperation, ReadMeta, Response, RestoreRequest, Write,
+};
 
 /// Result of a change of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -222,9 +225,33 @@ operations! {
     }
 
     /// Starts restoring a snapshot.
-    fn restore_snapshot() -> Transfer {
-        Cluster::RestoreSnapshot;
+    fn restore_snapshot(options: RestoreOptions) -> Transfer {
+        // Older leaders only know the request without options.
+        if options == RestoreOptions::default() {
+            Cluster::RestoreSnapshot
+        } else {
+            Cluster::Restore(RestoreRequest::Begin(options))
+        };
         Response::Transfer { server, transfer, meta } => Transfer { server, transfer, meta },
+    }
+
+    /// Returns the report of a restore; `None` if the leader has changed since.
+    fn restore_report(transfer: u64) -> Option<Box<RestoreReport>> {
+        Cluster::Restore(RestoreRequest::Report { transfer });
+        Response::RestoreReport(report) => report,
+    }
+
+    /// Ends the standby of a restored cluster. Returns false if it has none.
+    fn take_over() -> bool {
+        Cluster::Restore(RestoreRequest::TakeOver);
+        Response::Written(was_standby) => was_standby,
+    }
+
+    /// Returns whether the leader has recorded the deletion of the token of this request. A token
+    /// that never existed, or that a restore has dropped, is not deleted.
+    fn is_token_deleted() -> bool {
+        Cluster::IsTokenDeleted;
+        Response::IsTokenDeleted(is_deleted) => is_deleted,
     }
 
     /// Returns the coordinates of the servers of all datacenters.

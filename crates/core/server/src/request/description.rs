@@ -320,7 +320,10 @@ fn of_cluster(request: &Cluster) -> Description {
         Cluster::Subscribe(_) => (("RPC", "subscription of views"), Background, BLOCKS, REPEATS),
         Cluster::FireEvent { .. } => (("PUT", "/v1/event/fire/"), Normal, NEVER_BLOCKS, ONCE),
         Cluster::SaveSnapshot { .. } => (("GET", "/v1/snapshot"), Normal, NEVER_BLOCKS, REPEATS),
-        Cluster::RestoreSnapshot => (("PUT", "/v1/snapshot"), Normal, NEVER_BLOCKS, REPEATS),
+        Cluster::IsTokenDeleted => (("GET", "(token resolution)"), Normal, NEVER_BLOCKS, REPEATS),
+        Cluster::RestoreSnapshot | Cluster::Restore(_) => {
+            (("PUT", "/v1/snapshot"), Normal, NEVER_BLOCKS, REPEATS)
+        }
         Cluster::Datacenters => (("GET", "/v1/catalog/datacenters"), Normal, NEVER_BLOCKS, REPEATS),
         Cluster::SignCertificate { .. } => {
             (("GET", "/v1/agent/connect/ca/leaf/"), Normal, NEVER_BLOCKS, REPEATS)

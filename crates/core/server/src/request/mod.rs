@@ -518,6 +518,24 @@ pub enum Cluster {
     /// Request about shared registrations or the checks that the cluster runs. Executed by the
     /// leader.
     Agentless(Box<model::agentless::Request>),
+    /// Request about a restore. Executed by the leader.
+    Restore(RestoreRequest),
+    /// Ask whether the deletion of the request's own token is recorded. Executed by the leader.
+    IsTokenDeleted,
+}
+
+/// Requests about a restore.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum RestoreRequest {
+    /// Like [`Cluster::RestoreSnapshot`], with options.
+    Begin(model::restore::RestoreOptions),
+    /// Report of a completed restore.
+    Report {
+        /// Number of the transfer of the snapshot.
+        transfer: u64,
+    },
+    /// End the standby after the restore of a snapshot of other servers.
+    TakeOver,
 }
 
 /// Requests that a server can handle, from worst to best.
@@ -594,6 +612,10 @@ pub enum Response {
     Migration(Box<MigrationReply>),
     /// Response to [`Cluster::Agentless`].
     Agentless(Box<model::agentless::Reply>),
+    /// Response to [`RestoreRequest::Report`]; `None` if another server has executed the restore.
+    RestoreReport(Option<Box<model::restore::RestoreReport>>),
+    /// Response to [`Cluster::IsTokenDeleted`].
+    IsTokenDeleted(bool),
 }
 
 /// Metadata of a read, which is returned in the `X-Consul-*` headers.

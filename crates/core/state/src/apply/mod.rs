@@ -11,9 +11,10 @@ mod session;
 mod shared;
 mod txn;
 
-use model::{Intention, Timestamp};
+use model::{EntryKind, Intention, Timestamp};
 
 pub(crate) use catalog::apply_register;
+pub(crate) use restore::follow_plan;
 pub(crate) use txn::{apply_operation, is_deletion, read_all, registration_of};
 
 use crate::authorization::Authorization;
@@ -22,7 +23,7 @@ use crate::cost::Cost;
 use crate::level::Level;
 use crate::outcome::Outcome;
 use crate::quota::Quota;
-use crate::tables::{Draft, Full};
+use crate::tables::{Draft, Full, Grant, Tables};
 
 /// Applies a command. It returns an outcome for any input and never panics.
 pub(crate) fn apply(draft: &mut Draft, index: u64, bytes: &[u8]) -> Outcome {
@@ -43,7 +44,7 @@ pub(crate) fn apply(draft: &mut Draft, index: u64, bytes: &[u8]) -> Outcome {
                 Some(Ok(authorization)) if !authorization.holds(&draft.tables, &command) => {
                     Outcome::Outdated
                 }
-                Some(Ok(_)) | None => apply_command(draft, index, command),
+                Some(Ok(_)) | None => apply_noting_intentions(draft, index, command),
             }
         }
         Err(CommandError::Ignorable(_)) => Outcome::Skipped,
@@ -58,6 +59,36 @@ fn admit(draft: &mut Draft, command: &Command, quota: Option<Quota>) -> bool {
     let Ok(cost) = Cost::of(&draft.tables, command) else { return false };
     draft.full = cost.without_space_for_checks(&draft.tables, quota);
     cost.check_quota(&draft.tables, quota).is_ok()
+}
+
+/// Applies a command, and records the intentions that it revokes.
+fn apply_noting_intentions(draft: &mut Draft, index: u64, command: Command) -> Outcome {
+    let entry = |name: String| {
+        let old = draft.tables.config_entry(EntryKind::ServiceIntentions, &name).cloned();
+        (name, old)
+    };
+    let before = Vec::from_iter(destinations(&draft.tables, &command).into_iter().map(entry));
+    let outcome = apply_command(draft, index, command);
+    for (name, old) in before {
+        draft.note_intentions(index, &name, old.as_deref());
+    }
+    outcome
+}
+
+/// Returns the services whose intentions a command can change.
+fn destinations(tables: &Tables, command: &Command) -> Vec<String> {
+    let is_of_intentions = |kind| kind == EntryKind::ServiceIntentions;
+    let (name, id) = match command {
+        Command::PutConfigEntry(it) if is_of_intentions(it.entry.kind()) => {
+            (it.entry.name.to_string(), "")
+        }
+        Command::DeleteConfigEntry(it) if is_of_intentions(it.kind) => (it.name.clone(), ""),
+        Command::PutIntention(it) => (it.destination_name.clone(), &*it.id),
+        Command::DeleteIntention(it) => (it.destination_name.clone(), &*it.id),
+        _ => return Vec::new(),
+    };
+    let stored = Some(id).filter(|id| !id.is_empty()).and_then(|id| tables.intention(id));
+    std::iter::once(name).chain(stored.map(|it| it.destination_name)).collect()
 }
 
 fn apply_command(draft: &mut Draft, index: u64, command: Command) -> Outcome {
@@ -141,10 +172,7 @@ fn apply_command(draft: &mut Draft, index: u64, command: Command) -> Outcome {
         Command::PutPeering(body) => {
             Outcome::Bool(draft.put_peering(index, body.peering, body.expected_index))
         }
-        Command::DeletePeering(body) => {
-            draft.delete_peering(index, &body.name, &body.id);
-            Outcome::Bool(true)
-        }
+        Command::DeletePeering(body) => delete_peering(draft, index, &body),
         Command::NoteConfiguredEntry(entry) => note_configured_entry(draft, index, &entry),
         Command::Share(share) => shared::apply_share(draft, index, &share),
         Command::ChangeChecks(body) => shared::apply_changes(draft, index, body.changes),
@@ -153,6 +181,14 @@ fn apply_command(draft: &mut Draft, index: u64, command: Command) -> Outcome {
         Command::Migration(step) => crate::migration::apply_step(draft, index, step),
         Command::ImportServices(body) => Outcome::Bool(draft.import_services(index, body)),
     }
+}
+
+fn delete_peering(draft: &mut Draft, index: u64, body: &crate::DeletePeering) -> Outcome {
+    if let Some(old) = draft.tables.peering(&body.name).filter(|it| it.id == body.id).cloned() {
+        draft.revoke(index, Grant::Peering(&old));
+    }
+    draft.delete_peering(index, &body.name, &body.id);
+    Outcome::Bool(true)
 }
 
 fn put_data_id(draft: &mut Draft, body: crate::PutDataId) -> Outcome {
@@ -171,6 +207,9 @@ fn note_configured_entry(draft: &mut Draft, index: u64, entry: &crate::Configure
 
 fn raise_level(draft: &mut Draft, index: u64, level: Level) -> Outcome {
     if level > draft.tables.level {
+        if level >= Level::REVOCATIONS && draft.tables.level < Level::REVOCATIONS {
+            draft.begin_revocations(index);
+        }
         draft.tables.level = level;
         draft.allocate_configured_virtual_ips(index);
     }

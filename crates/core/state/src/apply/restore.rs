@@ -2,11 +2,14 @@
 
 use std::sync::Arc;
 
+use model::restore::ReportedObject;
+
 use crate::level::Level;
 use crate::outcome::Rejection;
-use crate::restore::{Chunk, Chunks, RestoreChange, RestoreStep, Staged};
+use crate::restore::{Chunk, Chunks, RestoreChange, RestorePlan, RestoreStep, Staged};
 use crate::snapshot;
-use crate::tables::Draft;
+use crate::standby::Standby;
+use crate::tables::{Draft, Tables};
 
 /// Applies one step of a restore. Returns the error message for the client if it fails. A failed
 /// step changes nothing.
@@ -16,18 +19,34 @@ pub(crate) fn apply_restore(
     change: RestoreChange,
 ) -> Result<bool, Rejection> {
     let RestoreChange { id, step } = change;
-    let staged = &mut draft.tables.staged;
-    if step == RestoreStep::Begin {
-        *staged = Some(Arc::new(Staged { id, chunks: Vec::new() }));
-        return Ok(true);
+    match step {
+        RestoreStep::Begin => {
+            draft.tables.staged = Some(Arc::new(Staged { id, chunks: Vec::new() }))
+        }
+        RestoreStep::Original { is_running } => change_standby(draft, id, |old| {
+            Some(Standby { is_original_running: Some(is_running), ..old.clone() })
+        }),
+        RestoreStep::TakeOver => change_standby(draft, id, |_| None),
+        step => return continue_restore(draft, index, id, step),
     }
+    Ok(true)
+}
+
+/// Applies a step that needs the chunks of the restore `id`.
+fn continue_restore(
+    draft: &mut Draft,
+    index: u64,
+    id: u64,
+    step: RestoreStep,
+) -> Result<bool, Rejection> {
+    let staged = &mut draft.tables.staged;
     let Some(current) = staged.as_mut().filter(|staged| staged.id == id) else {
         return Err(Rejection::Conflict(
             "the restore was aborted in the meantime; start it again".to_owned(),
         ));
     };
     match step {
-        RestoreStep::Begin => {}
+        RestoreStep::Begin | RestoreStep::Original { .. } | RestoreStep::TakeOver => {}
         RestoreStep::Chunk { number, bytes } => {
             if number != current.chunks.len() as u64 {
                 return Err(Rejection::Conflict(format!(
@@ -37,48 +56,95 @@ pub(crate) fn apply_restore(
             }
             Arc::make_mut(current).chunks.push(Chunk::Held(bytes));
         }
-        RestoreStep::Finish => {
-            let chunks = Chunks::new(&current.chunks);
-            let mut restored = snapshot::read(chunks)
+        RestoreStep::Finish | RestoreStep::Replace(_) => {
+            let restored = snapshot::read(Chunks::new(&current.chunks))
                 .map_err(|error| Rejection::Invalid(format!("failed to restore: {error}")))?;
-            let outdated = restored.tables.shared_nodes_before(&draft.tables);
-            restored.tables.lineage = if draft.tables.level >= Level::LINEAGE {
-                Arc::new(draft.tables.lineage_after(&restored.tables, id))
-            } else {
-                Arc::default()
-            };
-            // Later indexes must be higher than all indexes in the snapshot and in the previous
-            // state.
-            let next = index.max(restored.tables.index + 1);
-            let tables = &mut restored.tables;
-            tables.restored = draft.tables.restored;
-            tables.restored.offset += next - index;
-            tables.restored.index = next;
-            tables.restored.id = (draft.tables.level >= Level::BASELINE).then_some(id);
-            tables.index = next;
-            tables.staged = None;
-            tables.level = draft.tables.level;
-            tables.migration = draft.tables.migration;
-            // Keep the identities that the snapshot lacks. Servers of the first level cannot store
-            // any.
-            let known = draft.tables.data_ids.iter().chain(tables.data_ids.iter());
-            let known = known.filter(|_| draft.tables.level > Level::FIRST);
-            tables.data_ids =
-                Arc::new(known.map(|(datacenter, id)| (datacenter.clone(), *id)).collect());
-            // Keep the secret that the servers share.
-            tables.acl.server_secret = draft.tables.acl.server_secret.take();
-            // The limits of the key history are settings of this cluster.
-            let limits = draft.tables.history.limits;
-            restored.keep_revocations(&draft.tables);
-            let live = draft.tables.clone();
-            draft.replace(restored);
-            draft.limit_history(next, limits);
-            if live.level >= Level::BASELINE {
-                draft.keep_shared(next, &live, &outdated);
-            }
-            draft.allocate_configured_virtual_ips(next);
+            let plan = if let RestoreStep::Replace(plan) = &step { Some(plan) } else { None };
+            replace(draft, index, id, restored, plan);
         }
         RestoreStep::Abort => *staged = None,
     }
     Ok(true)
+}
+
+/// Replaces the state in the restore `id`. Leaders below [`Level::REVOCATIONS`] make no plan.
+fn replace(
+    draft: &mut Draft,
+    index: u64,
+    id: u64,
+    mut restored: Draft,
+    plan: Option<&RestorePlan>,
+) {
+    let outdated = restored.tables.shared_nodes_before(&draft.tables);
+    let lineage = if draft.tables.level >= Level::LINEAGE {
+        Arc::new(draft.tables.lineage_after(&restored.tables, id))
+    } else {
+        Arc::default()
+    };
+    // Later indexes must be higher than all indexes in the snapshot and in the previous
+    // state.
+    let lowest = plan.map_or(0, |plan| index_min(&draft.tables, &restored.tables, plan));
+    let next = index.max(restored.tables.index + 1).max(lowest);
+    match plan {
+        Some(plan) => drop(follow_plan(&mut restored, next, &draft.tables, plan)),
+        None => restored.keep_revocations(&draft.tables),
+    }
+    restored.tables.lineage = lineage;
+    let tables = &mut restored.tables;
+    tables.restored = draft.tables.restored;
+    tables.restored.offset += next - index;
+    tables.restored.index = next;
+    tables.restored.id = (draft.tables.level >= Level::BASELINE).then_some(id);
+    tables.index = next;
+    tables.staged = None;
+    tables.level = draft.tables.level;
+    tables.migration = draft.tables.migration;
+    // Keep the identities that the snapshot lacks. Servers of the first level cannot store
+    // any.
+    let known = draft.tables.data_ids.iter().chain(tables.data_ids.iter());
+    let known = known.filter(|_| draft.tables.level > Level::FIRST);
+    tables.data_ids = Arc::new(known.map(|(datacenter, id)| (datacenter.clone(), *id)).collect());
+    // Keep the secret that the servers share.
+    tables.acl.server_secret = draft.tables.acl.server_secret.take();
+    // The limits of the key history are settings of this cluster.
+    let limits = draft.tables.history.limits;
+    let live = draft.tables.clone();
+    draft.replace(restored);
+    draft.limit_history(next, limits);
+    if live.level >= Level::BASELINE {
+        draft.keep_shared(next, &live, &outdated);
+    }
+    draft.allocate_configured_virtual_ips(next);
+}
+
+/// Returns the lowest index after a restore, which exceeds all fencing tokens of lost servers.
+///
+/// Only the clock is left of these servers. No cluster writes a million times per second, so its
+/// index never passes the microseconds since 1970. These also fit into a number of JavaScript. A
+/// cluster that has written the snapshot, and has never skipped an index, knows all tokens.
+fn index_min(live: &Tables, snapshot: &Tables, plan: &RestorePlan) -> u64 {
+    if live.restored.offset == 0 && live.has_written(snapshot) { 0 } else { plan.time.0 / 1000 }
+}
+
+/// Adjusts a snapshot that replaces the state `live` at `index`. Returns the grants that were revoked
+/// after the snapshot.
+pub(crate) fn follow_plan(
+    restored: &mut Draft,
+    index: u64,
+    live: &Tables,
+    plan: &RestorePlan,
+) -> Vec<ReportedObject> {
+    if !plan.is_from_own_servers && !live.has_written(&restored.tables) {
+        restored.tables.standby = Standby::of(&restored.tables, index);
+    }
+    restored.tables.level = live.level;
+    restored.restore_access(index, live, plan)
+}
+
+/// Changes the standby that has begun at the index `since`, unless a restore has replaced it.
+fn change_standby(draft: &mut Draft, since: u64, change: impl FnOnce(&Standby) -> Option<Standby>) {
+    let standby = &mut draft.tables.standby;
+    if let Some(old) = standby.take_if(|it| it.since == since) {
+        *standby = change(&old).map(Arc::new);
+    }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use model::{AclAuthMethod, AclBindingRule, AclPolicy, AclRole, AclToken, Token};
 
-use super::Draft;
+use super::{Draft, Grant};
 use crate::key::key;
 use crate::radix::{Stamp, Tree};
 use crate::size::SizedTree;
@@ -88,6 +88,7 @@ impl Draft {
         if let Some(old) = old.cloned() {
             self.note_revocation(index, &old, Some(&token));
         }
+        self.regrant(Grant::Token(&token));
         self.insert_token(token);
         self.bump(Table::AclTokens, index);
     }
@@ -97,6 +98,7 @@ impl Draft {
         if let Some(old) = acl.tokens.remove(&key([accessor]), &mut self.changes) {
             acl.secrets.remove(old.secret_id.secret().as_bytes(), &mut self.changes);
             self.note_revocation(index, &old, None);
+            self.revoke(index, Grant::Token(&old));
             self.bump(Table::AclTokens, index);
         }
     }
@@ -117,6 +119,7 @@ impl Draft {
         let old = self.tables.acl.policies.get(&key([&policy.id]));
         policy.create_index = old.map_or(index, |old| old.create_index);
         policy.modify_index = index;
+        self.regrant(Grant::Policy(&policy));
         self.insert_policy(policy);
         self.bump(Table::AclPolicies, index);
     }
@@ -125,6 +128,7 @@ impl Draft {
         let acl = &mut self.tables.acl;
         if let Some(old) = acl.policies.remove(&key([id]), &mut self.changes) {
             self.free_policy_name(&old);
+            self.revoke(index, Grant::Policy(&old));
             self.bump(Table::AclPolicies, index);
         }
     }
@@ -162,6 +166,7 @@ impl Draft {
         let old = self.tables.acl.roles.get(&key([&role.id]));
         role.create_index = old.map_or(index, |old| old.create_index);
         role.modify_index = index;
+        self.regrant(Grant::Role(&role));
         self.insert_role(role);
         self.bump(Table::AclRoles, index);
     }
@@ -170,6 +175,7 @@ impl Draft {
         let acl = &mut self.tables.acl;
         if let Some(old) = acl.roles.remove(&key([id]), &mut self.changes) {
             self.free_role_name(&old);
+            self.revoke(index, Grant::Role(&old));
             self.bump(Table::AclRoles, index);
         }
     }
@@ -183,12 +189,14 @@ impl Draft {
         let old = self.tables.acl.binding_rules.get(&key([&rule.id]));
         rule.create_index = old.map_or(index, |old| old.create_index);
         rule.modify_index = index;
+        self.regrant(Grant::BindingRule(&rule));
         self.insert_binding_rule(rule);
         self.bump(Table::AclBindingRules, index);
     }
 
     pub(crate) fn delete_binding_rule(&mut self, index: u64, id: &str) {
-        if self.tables.acl.binding_rules.remove(&key([id]), &mut self.changes).is_some() {
+        if let Some(old) = self.tables.acl.binding_rules.remove(&key([id]), &mut self.changes) {
+            self.revoke(index, Grant::BindingRule(&old));
             self.bump(Table::AclBindingRules, index);
         }
     }
@@ -202,15 +210,17 @@ impl Draft {
         let old = self.tables.acl.auth_methods.get(&key([&method.name]));
         method.create_index = old.map_or(index, |old| old.create_index);
         method.modify_index = index;
+        self.regrant(Grant::AuthMethod(&method));
         self.insert_auth_method(method);
         self.bump(Table::AclAuthMethods, index);
     }
 
     /// Deletes an auth method with its binding rules and the tokens that it created.
     pub(crate) fn delete_auth_method(&mut self, index: u64, name: &str) {
-        if self.tables.acl.auth_methods.remove(&key([name]), &mut self.changes).is_none() {
+        let Some(old) = self.tables.acl.auth_methods.remove(&key([name]), &mut self.changes) else {
             return;
-        }
+        };
+        self.revoke(index, Grant::AuthMethod(&old));
         self.bump(Table::AclAuthMethods, index);
         let of_method = |method: &str| method.eq_ignore_ascii_case(name);
         let acl = &self.tables.acl;

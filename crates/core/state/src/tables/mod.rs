@@ -9,6 +9,7 @@ mod autopilot;
 mod checks;
 mod config_entries;
 mod coordinates;
+mod grants;
 mod imported;
 mod indexes;
 mod intentions;
@@ -18,6 +19,7 @@ mod mesh_ca;
 mod nodes;
 mod peerings;
 mod prepared_queries;
+mod restored_access;
 mod revocations;
 mod services;
 mod sessions;
@@ -39,10 +41,12 @@ use crate::migration_step::Migration;
 use crate::radix::{Stamp, Tree};
 use crate::restore::{Restored, Staged};
 use crate::size::{Ledger, SizedTree};
+use crate::standby::Standby;
 use crate::watch::Changes;
 
 pub(crate) use acl::{AclTables, BOOTSTRAP};
 pub(crate) use checks::{Full, follows_session};
+pub(crate) use grants::Grant;
 pub use imported::Imported;
 pub(crate) use indexes::{EXTINCTION, FORGOTTEN, MESH_EXTINCTION, mesh_key, service_key};
 pub(crate) use kv_history::{HistoricValue, HistoryIndex, HistoryState, KeyHistory};
@@ -67,6 +71,8 @@ pub(crate) struct Tables {
     pub(crate) lineage: Arc<Lineage>,
     /// Migration from Consul, if this cluster began with one.
     pub(crate) migration: Option<Migration>,
+    /// Restored data of other servers that this cluster does not act on yet.
+    pub(crate) standby: Option<Arc<Standby>>,
     /// Chunks of a restore in progress.
     pub(crate) staged: Option<Arc<Staged>>,
     /// Nodes by name.

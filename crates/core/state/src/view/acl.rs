@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use model::restore::ReportedObject;
 use model::{AclAuthMethod, AclBindingRule, AclPolicy, AclRole, AclToken, Token, TxnOp};
 
 use super::View;
 use crate::key::key;
-use crate::tables::BOOTSTRAP;
+use crate::tables::{BOOTSTRAP, Grant};
 use crate::{Authorization, Command, PermissionVersion, Watches, WriteSet};
 
 impl View {
@@ -133,6 +134,19 @@ impl View {
     #[must_use]
     pub fn is_acl_secret_used(&self, secret: &Token) -> bool {
         self.acl_token_by_secret(secret).is_some() || self.tables.was_revoked(secret)
+    }
+
+    /// Returns whether no token has this secret, and the deletion of a local or global one is
+    /// recorded. A token that a restore has dropped does not count as deleted.
+    #[must_use]
+    pub fn was_token_deleted(&self, secret: &Token, is_local: bool) -> bool {
+        self.tables.was_deleted(secret, is_local)
+    }
+
+    /// Returns the description of a token for the report of a restore.
+    #[must_use]
+    pub fn reported_token(&self, accessor: &str) -> Option<ReportedObject> {
+        self.acl_token(accessor).map(|it| Grant::Token(it).reported())
     }
 
     /// Returns the secret that the servers share; `None` until a leader has created it.

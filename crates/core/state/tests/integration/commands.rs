@@ -286,7 +286,22 @@ fn shared_samples() -> [(&'static str, Command); 2] {
 
 /// Returns all samples, in the order of the golden file.
 fn samples() -> Vec<(&'static str, Command)> {
-    first_samples().into_iter().chain(shared_samples()).collect()
+    first_samples().into_iter().chain(shared_samples()).chain(planned_restore_samples()).collect()
+}
+
+fn planned_restore_samples() -> [(&'static str, Command); 3] {
+    let plan = state::RestorePlan {
+        revives: true,
+        kept_tokens: vec!["a".to_owned()],
+        is_from_own_servers: true,
+        time: Timestamp(1 << 60),
+    };
+    [
+        ("restore_replace", RestoreStep::Replace(plan)),
+        ("restore_original", RestoreStep::Original { is_running: true }),
+        ("restore_take_over", RestoreStep::TakeOver),
+    ]
+    .map(|(name, step)| (name, Command::Restore(RestoreChange { id: 7, step })))
 }
 
 #[expect(clippy::too_many_lines, reason = "one row for each command")]

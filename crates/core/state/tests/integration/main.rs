@@ -4,6 +4,7 @@ mod commands;
 mod expiry;
 mod history;
 mod restore;
+mod revocations;
 mod sessions;
 mod snapshots;
 mod transactions;

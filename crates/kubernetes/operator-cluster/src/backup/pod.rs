@@ -101,6 +101,8 @@ pub fn pod(
     if let Some(file) = &task.restore {
         // The container before this one saves the current state, unless the resource opts out.
         let mut words = vec!["restore".to_owned(), "-no-backup".to_owned()];
+        // The operator issues the tokens of its own agents again after a restore.
+        words.push(if site.cluster.is_some() { "-force" } else { "-keep-agent-tokens" }.to_owned());
         words.extend(location_flags(&task.store, true));
         words.push(match &task.store.volume {
             Some(volume) => format!("{}/{file}", dir(volume)),

@@ -2,8 +2,9 @@
 //! again.
 
 use client::{Client, Error, Method, QueryOptions};
-use model::entry::{IntentionSource, Permission};
-use model::{EntryKind, IntentionAction, Json};
+use model::entry::IntentionSource;
+use model::restore::{allows, rules_grant};
+use model::{EntryKind, Json};
 use operator_api::object_record::{ObjectKind, ObjectName, ObjectVersion};
 use operator_objects::objects::{self, Access, Body, LiveObject, ObjectLocation};
 use operator_objects::records::Objects;
@@ -135,21 +136,12 @@ async fn read_peering(consul: &Client, name: &ObjectName) -> Result<Vec<Stored>,
     Ok(Vec::from_iter(stored))
 }
 
-fn allows(source: &IntentionSource) -> bool {
-    let allows = |it: &Permission| it.action == IntentionAction::Allow;
-    source.action == IntentionAction::Allow || source.permissions.iter().any(allows)
-}
-
 /// Returns whether an object other than an intention grants access or routes calls.
 fn is_revocable(name: &ObjectName, body: &Body) -> bool {
     let Body::Document(document) = body else { return false };
     match name.kind {
         ObjectKind::Key | ObjectKind::ExternalNode => false,
-        ObjectKind::Policy => {
-            // A policy that only denies has none of the other dispositions.
-            let rules = document["Rules"].as_str().unwrap_or_default().to_lowercase();
-            ["\"read\"", "\"list\"", "\"write\""].iter().any(|word| rules.contains(word))
-        }
+        ObjectKind::Policy => rules_grant(document["Rules"].as_str().unwrap_or_default()),
         // The other kinds are settings, on which newer entries can depend.
         ObjectKind::ConfigEntry => [
             EntryKind::ServiceRouter,

@@ -402,6 +402,8 @@ pub static OPERATIONS: &[Operation] = operations! {
         "Accepts a new source of replication.";
     POST "/v1/operator/server-secret/rotate": Nothing => Nothing,
         "Replaces the secret that the servers share.";
+    POST "/v1/operator/takeover": Nothing => json::<bool>(),
+        "Lets a restored cluster replace the original one.";
     GET "/v1/operator/migration": Nothing => json::<MigrationStatus>(),
         "Returns the status of the migration from Consul.";
     POST "/v1/operator/migration/follow": Nothing => json::<MigrationStatus>(),
@@ -412,7 +414,7 @@ pub static OPERATIONS: &[Operation] = operations! {
         "Aborts the migration.";
     GET "/v1/snapshot": Nothing => Other("*/*"),
         "Saves a snapshot.";
-    PUT "/v1/snapshot": Other("application/octet-stream") => Nothing,
+    PUT "/v1/snapshot": Other("application/octet-stream") => json::<model::restore::RestoreReport>(),
         "Restores a snapshot.";
     PUT "/v1/config": json::<Entry>() => json::<bool>(),
         "Writes a config entry.";

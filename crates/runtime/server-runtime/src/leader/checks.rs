@@ -62,8 +62,13 @@ async fn keep_time(server: &Server) {
             {
                 return Some(view.watches(Source::Tables(&[Table::Checks])));
             }
-            let version =
-                (term, view.index_of(CATALOG), view.restore_index(), scheduler.has_external());
+            let version = (
+                term,
+                view.index_of(CATALOG),
+                view.restore_index(),
+                view.probes_paused_below(),
+                scheduler.has_external(),
+            );
             let started = Instant::now();
             if compared != Some(version)
                 && started >= next_comparison

@@ -225,7 +225,7 @@ impl MemberTracker {
     }
 
     /// Returns the default gossip port and the most frequent ones, because the catalog has none.
-    fn usual_ports(&self) -> Vec<u16> {
+    pub fn usual_ports(&self) -> Vec<u16> {
         let mut counts = BTreeMap::from([(DEFAULT_PORT, self.members.len())]);
         for member in self.members.iter() {
             *counts.entry(member.addr.port()).or_default() += 1;

@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use super::context::{LeaderContext, RETRY_INTERVAL, caused_by, propose};
 use super::member_tracker::MemberTracker;
+use super::standby::StandbyWatch;
 
 /// Maximum interval between two complete reconciliations of gossip and catalog, as in Consul.
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(60);
@@ -58,6 +59,7 @@ pub(super) async fn sync_with_servers(context: &LeaderContext) {
 pub(super) struct Members {
     tracker: MemberTracker,
     limiter: FailureLimiter,
+    standby: StandbyWatch,
     /// Start of the leadership, used as time zero of the failure limit.
     started: Instant,
     /// Time of the next complete reconciliation.
@@ -72,6 +74,7 @@ impl Members {
         Self {
             tracker: MemberTracker::new(context.node.clone(), context.datacenter.clone()),
             limiter: FailureLimiter::new(context.failure_limit_percent),
+            standby: StandbyWatch::default(),
             started,
             complete_at: started,
             is_limiting: false,
@@ -103,9 +106,12 @@ impl Members {
             self.complete_at = Instant::now() + RECONCILE_INTERVAL;
             self.tracker.recheck_all();
         }
+        let responders = context.lan.take_responders();
+        let probe_at =
+            self.standby.advance(context, &responders, || self.tracker.usual_ports()).await;
         let view = context.raft.reader().view();
         let servers: Vec<_> = context.raft.members().into_iter().map(|member| member.id).collect();
-        self.tracker.note_responses(&context.lan.take_responders());
+        self.tracker.note_responses(&responders);
         let (writes, again_at) = self.tracker.writes(&view, &servers, self.started.elapsed()).await;
         context.lan.ping_absent(&self.tracker.take_probes(&view));
         *context.local.silent_nodes.lock() =
@@ -119,7 +125,7 @@ impl Members {
             self.limiter.turned(self.started.elapsed());
         }
         let times = plan.again_at.into_iter().chain(again_at).map(|at| self.started + at);
-        is_complete.then(|| times.fold(self.complete_at, Instant::min))
+        is_complete.then(|| times.chain(probe_at).fold(self.complete_at, Instant::min))
     }
 
     /// Updates the metric for nodes held back by the failure limit, and logs when the limit becomes

@@ -118,6 +118,7 @@ async fn adopt_roots(
     {
         return Ok(meta.index);
     }
+    context.local.require_own_vault()?;
     let (key, request) = match &vault {
         Some(_) if roots.roots.is_empty() => return Err(connect_ca::CaError::NoRoot.into()),
         Some(vault) => (

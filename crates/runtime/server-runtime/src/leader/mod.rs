@@ -11,6 +11,7 @@ mod mesh;
 mod peering;
 mod probes;
 mod replication;
+mod standby;
 mod unknown_nodes;
 mod vault;
 
@@ -65,6 +66,7 @@ pub fn run(context: Arc<LeaderContext>) -> BoxFuture<'static, ()> {
                 lost = leadership.wait_for(|state| !state.is_local) => {
                     tracing::info!(target: "agent::leader", "cluster leadership lost");
                     context.local.silent_nodes.lock().clear();
+                    context.local.restores.agent_tokens.clear();
                     if lost.is_err() {
                         return;
                     }
@@ -115,6 +117,10 @@ async fn lead(context: &LeaderContext) {
     // writes.
     ensure_acl(context).await;
     write_autopilot(context).await;
+    // A restore recognizes the snapshots of this cluster by this ID.
+    if context.raft.level() >= Level::BASELINE {
+        context.local.identify_data().await;
+    }
     mesh::maintain_ca(context).await;
     mesh::write_entries(context).await;
     mesh::note_entries(context).await;

@@ -18,6 +18,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::context::{LeaderContext, RETRY_INTERVAL};
 use crate::peering::dial::{self, DialError, PeerConnection};
 use crate::peering::limits;
+use crate::restore::STANDBY;
 
 /// Reason why a connection has ended.
 enum DisconnectReason {
@@ -106,6 +107,7 @@ async fn maintain_link(context: Arc<LeaderContext>, peering: Arc<Peering>) {
     let mut is_lost = false;
     loop {
         let Some(peering) = current(&context, &peering.id) else { return };
+        await_takeover(&context, &peering).await;
         let name = &peering.name;
         let before = last_contact;
         let ended = match dial::connect(context.local.account_of_peer(&peering.id), &peering).await
@@ -143,6 +145,20 @@ async fn maintain_link(context: Arc<LeaderContext>, peering: Arc<Peering>) {
         }
         sleep(with_jitter(backoff)).await;
         backoff = (backoff * 2).min(limits::RETRY_MAX);
+    }
+}
+
+/// Returns whether a peering comes from the snapshot of a cluster that may still use it.
+fn is_paused(context: &LeaderContext, peering: &Peering) -> bool {
+    context.raft.reader().load().standby().is_some_and(|it| it.pauses(peering))
+}
+
+/// Waits until this cluster may dial the peer.
+async fn await_takeover(context: &LeaderContext, peering: &Peering) {
+    while is_paused(context, peering) {
+        context.local.peer_contacts().note_failure(&peering.id, STANDBY, false);
+        set_state(context, &peering.id, PeeringState::Failing).await;
+        sleep(RETRY_INTERVAL).await;
     }
 }
 
@@ -292,7 +308,8 @@ async fn delete(context: &LeaderContext, peering: &Peering) {
         if !peering.is_dialer() {
             return context.local.peer_contacts().until_notified(&peering.id).await;
         }
-        loop {
+        // The notice would end the peering of the original cluster.
+        while !is_paused(context, peering) {
             if let Ok(connection) =
                 dial::connect(context.local.account_of_peer(&peering.id), peering).await
                 && connection.terminate().await.is_ok()

@@ -68,7 +68,8 @@ async fn step(context: &LeaderContext, compare_at: &mut Instant) -> Result<(), R
     let Some(vault) = authority.vault_of(&ca)? else { return Ok(()) };
     // A token that may not renew itself can still renew the certificate.
     let token = vault.renew_token().await.map_err(vault_failure);
-    if is_primary && !ca.is_secondary() && Instant::now() >= *compare_at {
+    let is_own = context.local.require_own_vault().is_ok();
+    if is_primary && is_own && !ca.is_secondary() && Instant::now() >= *compare_at {
         if let Some(renewed) = vault.renewed(&ca, SystemTime::now()).await.map_err(vault_failure)? {
             store(context, renewed).await?;
         }

@@ -90,6 +90,7 @@ impl Server {
                 Cluster::AutopilotConfig { .. }
                 | Cluster::RenewSession { .. }
                 | Cluster::RestoreSnapshot
+                | Cluster::Restore(_)
                 | Cluster::Peering(_),
             ) => !self.owns_data(),
             Action::Cluster(Cluster::SaveSnapshot { .. }) => {

@@ -1,0 +1,237 @@
+//! Access in a restored state: what was revoked after the snapshot stays revoked, and the tokens
+//! that the leader names keep working.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use model::restore::{ReportedObject, rules_grant};
+use model::{
+    ANONYMOUS_ACCESSOR, AclLink, AclPolicy, AclRole, AclToken, ConfigEntry, EntryKind,
+    IntentionSource, NodeIdentity, ServiceIdentity, TemplatedPolicy,
+};
+
+use super::grants::{Grant, narrows, source_key};
+use super::{Draft, Tables};
+use crate::key::{Bytes, key};
+use crate::restore::RestorePlan;
+
+/// Grant of a snapshot that was revoked afterwards.
+struct Revoked<'a> {
+    grant: Grant<'a>,
+    /// Current version, if the grant was only narrowed or turned into a denial.
+    current: Option<Grant<'a>>,
+}
+
+/// Source of permissions of a token or a role.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Link<'a> {
+    Policy(&'a str),
+    Role(&'a str),
+    Service(&'a ServiceIdentity),
+    Node(&'a NodeIdentity),
+    Template(&'a TemplatedPolicy),
+}
+
+fn links(grant: Grant<'_>) -> BTreeSet<Link<'_>> {
+    let (policies, roles, services, nodes, templates) = match grant {
+        Grant::Token(it) => (
+            &it.policies,
+            &it.roles[..],
+            &it.service_identities,
+            &it.node_identities,
+            &it.templated_policies,
+        ),
+        Grant::Role(it) => (
+            &it.policies,
+            &[][..],
+            &it.service_identities,
+            &it.node_identities,
+            &it.templated_policies,
+        ),
+        _ => return BTreeSet::new(),
+    };
+    (policies.iter().map(|it| Link::Policy(&it.id)))
+        .chain(roles.iter().map(|it| Link::Role(&it.id)))
+        .chain(services.iter().map(Link::Service))
+        .chain(nodes.iter().map(Link::Node))
+        .chain(templates.iter().map(Link::Template))
+        .collect()
+}
+
+impl Tables {
+    /// Returns whether `snapshot` is an earlier version of this data. The anonymous token identifies
+    /// data without an ID, such as that of Consul before a migration.
+    fn has_origin_of(&self, snapshot: &Self) -> bool {
+        let created = |it: &Self| {
+            let anonymous = it.acl.tokens.get(&key([ANONYMOUS_ACCESSOR]));
+            anonymous.map(|it| it.create_time).filter(|it| it.0 > 0)
+        };
+        self.descends_from_any(snapshot)
+            || created(self).is_some_and(|it| Some(it) == created(snapshot))
+    }
+
+    /// Returns the grants of `snapshot` that this state has revoked.
+    fn revoked_in<'a>(&'a self, snapshot: &'a Self) -> Vec<Revoked<'a>> {
+        // Without a complete record, each grant that is gone counts as revoked.
+        let is_incomplete =
+            snapshot.index < self.revocations_forgotten() && self.has_origin_of(snapshot);
+        let sources = self.intention_entries().flat_map(|entry| {
+            entry
+                .sources()
+                .iter()
+                .map(|it| ((key([&entry.name]), source_key(it)), Grant::Intention(entry, it)))
+        });
+        let sources = BTreeMap::from_iter(sources);
+        let revoked = snapshot.grants().filter_map(|grant| {
+            let current = match grant {
+                Grant::Intention(entry, it) => {
+                    sources.get(&(key([&entry.name]), source_key(it))).copied()
+                }
+                _ => self.current_version(grant),
+            };
+            let is_recorded = || is_incomplete || self.has_revoked_since(snapshot, grant);
+            let is_revoked = match (grant, current) {
+                // A peering stays in the table until its peer has been notified.
+                (_, Some(Grant::Peering(new))) => new.state == model::PeeringState::Deleting,
+                (_, None) => is_recorded(),
+                (Grant::Intention(_, old), Some(Grant::Intention(_, new))) => {
+                    narrows(old, new) && is_recorded()
+                }
+                (_, Some(new)) => snapshot.has_only_lost_links(grant, new),
+            };
+            is_revoked.then_some(Revoked { grant, current })
+        });
+        revoked.collect()
+    }
+
+    /// Returns the object of this state with the identity of an ACL object or a peering.
+    fn current_version(&self, grant: Grant<'_>) -> Option<Grant<'_>> {
+        let acl = &self.acl;
+        Some(match grant {
+            Grant::Token(it) => Grant::Token(acl.secrets.get(it.secret_id.secret().as_bytes())?),
+            Grant::Policy(it) => Grant::Policy(acl.policies.get(&key([&it.id]))?),
+            Grant::Role(it) => Grant::Role(acl.roles.get(&key([&it.id]))?),
+            Grant::AuthMethod(it) => Grant::AuthMethod(acl.auth_methods.get(&key([&it.name]))?),
+            Grant::BindingRule(it) => Grant::BindingRule(acl.binding_rules.get(&key([&it.id]))?),
+            Grant::Peering(it) => {
+                Grant::Peering(self.peering(&it.name).filter(|new| new.id == it.id)?)
+            }
+            Grant::Intention(..) => return None,
+        })
+    }
+
+    /// Returns whether a token or role of this state has later lost links, and gained none. Losing a
+    /// policy that only denies is no revocation.
+    fn has_only_lost_links(&self, old: Grant<'_>, new: Grant<'_>) -> bool {
+        let is_later = match (old, new) {
+            (Grant::Token(old), Grant::Token(new)) => {
+                // Each cluster has its own anonymous token.
+                (&old.accessor_id, old.create_time) == (&new.accessor_id, new.create_time)
+                    && old.modify_index < new.modify_index
+            }
+            (Grant::Role(old), Grant::Role(new)) => old.modify_index < new.modify_index,
+            _ => false,
+        };
+        let denies = |link: &Link<'_>| {
+            let Link::Policy(id) = link else { return false };
+            self.acl.policies.get(&key([id])).is_some_and(|it| !rules_grant(&it.rules))
+        };
+        is_later && {
+            let (old, new) = (links(old), links(new));
+            new.len() < old.len() && new.is_subset(&old) && !old.difference(&new).any(denies)
+        }
+    }
+}
+
+impl Draft {
+    /// Adjusts the access in a restored snapshot that replaces the state `live`. Returns the grants
+    /// that were revoked after the snapshot.
+    pub(crate) fn restore_access(
+        &mut self,
+        index: u64,
+        live: &Tables,
+        plan: &RestorePlan,
+    ) -> Vec<ReportedObject> {
+        let snapshot = self.tables.clone();
+        let revoked = live.revoked_in(&snapshot);
+        self.keep_revocations(live);
+        if plan.revives {
+            revoked.iter().for_each(|it| self.regrant(it.grant));
+        } else {
+            self.revoke_again(index, &revoked);
+        }
+        // New servers may have been configured with a management token that the snapshot has revoked.
+        let is_foreign = !live.has_origin_of(&snapshot);
+        let kept = plan.kept_tokens.iter().filter_map(|it| live.acl.tokens.get(&key([it])));
+        for token in kept.filter(|it| !(is_foreign && snapshot.was_revoked(&it.secret_id))) {
+            self.keep_token(index, live, token);
+        }
+        revoked.iter().map(|it| it.grant.reported()).collect()
+    }
+
+    fn revoke_again(&mut self, index: u64, revoked: &[Revoked<'_>]) {
+        // Each entry is written once, however many of its sources change.
+        let mut entries = BTreeMap::<&str, BTreeMap<Bytes, Option<&IntentionSource>>>::new();
+        for Revoked { grant, current } in revoked {
+            match (*grant, *current) {
+                (Grant::Token(_), Some(Grant::Token(new))) => self.insert_token(new.clone()),
+                (Grant::Role(old), Some(Grant::Role(new))) => {
+                    self.insert_role(AclRole { name: old.name.clone(), ..new.clone() });
+                }
+                (Grant::Token(it), _) => self.delete_token(index, &it.accessor_id),
+                (Grant::Role(it), _) => self.delete_role(index, &it.id),
+                (Grant::Policy(it), _) => self.delete_policy(index, &it.id),
+                (Grant::AuthMethod(it), _) => self.delete_auth_method(index, &it.name),
+                (Grant::BindingRule(it), _) => self.delete_binding_rule(index, &it.id),
+                (Grant::Peering(it), _) => {
+                    self.revoke(index, *grant);
+                    self.delete_peering(index, &it.name, &it.id);
+                }
+                (Grant::Intention(entry, old), current) => {
+                    let new =
+                        if let Some(Grant::Intention(_, new)) = current { Some(new) } else { None };
+                    entries.entry(&entry.name).or_default().insert(source_key(old), new);
+                }
+            }
+        }
+        let kind = EntryKind::ServiceIntentions;
+        for (name, changes) in entries {
+            let Some(old) = self.tables.config_entry(kind, name).cloned() else { continue };
+            let sources = old.sources().iter();
+            let sources =
+                sources.filter_map(|it| changes.get(&source_key(it)).map_or(Some(it), |new| *new));
+            let mut entry = ConfigEntry::clone(&old);
+            entry.set_sources(sources.cloned().collect());
+            if entry.sources().is_empty() {
+                self.delete_config_entry(index, kind, name, None);
+            } else {
+                self.put_config_entry(index, entry, None);
+            }
+        }
+    }
+
+    /// Copies a token of the state `live` with its roles and policies.
+    fn keep_token(&mut self, index: u64, live: &Tables, token: &Arc<AclToken>) {
+        let roles = token.roles.iter().filter_map(|it| live.acl.roles.get(&key([&it.id])));
+        let mut policies: Vec<&AclLink> = token.policies.iter().collect();
+        for role in roles {
+            policies.extend(&role.policies);
+            let owner = self.tables.acl.role_names.get(&key([&role.name])).map(|it| &*it.id);
+            let name = free_name(&role.name, &role.id, owner);
+            self.put_role(index, AclRole { name, ..AclRole::clone(role) });
+        }
+        for policy in policies.iter().filter_map(|it| live.acl.policies.get(&key([&it.id]))) {
+            let owner = self.tables.acl.policy_names.get(&key([&policy.name])).map(|it| &*it.id);
+            let name = free_name(&policy.name, &policy.id, owner);
+            self.put_policy(index, AclPolicy { name, ..AclPolicy::clone(policy) });
+        }
+        let same_secret = self.tables.acl.secrets.get(token.secret_id.secret().as_bytes());
+        let accessor_id = same_secret.unwrap_or(token).accessor_id.clone();
+        self.put_token(index, AclToken { accessor_id, ..AclToken::clone(token) });
+    }
+}
+
+/// Returns the name for a kept object, with its ID if another object is the `owner` of the name.
+fn free_name(name: &str, id: &str, owner: Option<&str>) -> String {
+    if owner.is_none_or(|owner| owner == id) { name.to_owned() } else { format!("kept-{id}") }
+}

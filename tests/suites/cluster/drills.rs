@@ -1,0 +1,169 @@
+//! Restores of a snapshot into other servers: a drill leaves the original cluster alone, and a
+//! recovery replaces it.
+
+use std::io::ErrorKind;
+use std::net::TcpListener;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tests::balancer::{SHARING, application_address};
+use tests::{Agent, Program, eventually};
+
+use crate::peering::{MESH, establish, export, register, wait_for_rows, wait_for_state};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+fn save(agent: &Agent) -> Vec<u8> {
+    agent.request_with_retry("GET", "/v1/snapshot", b"").body
+}
+
+fn restored(snapshot: &[u8], arguments: &[&str]) -> Agent {
+    let agent = Agent::server(&Program::ours(), arguments);
+    agent.request_with_retry("PUT", "/v1/snapshot", snapshot);
+    agent
+}
+
+fn client_of(server: &Agent) -> Agent {
+    let join = format!("-retry-join={}", server.address().port(8301));
+    let client = Agent::start(&Program::ours(), &["-node=worker", &join]);
+    server.wait_until_registered("worker");
+    client
+}
+
+fn names(agent: &Agent, path: &str, field: &str) -> Vec<String> {
+    let all = agent.get_json(path);
+    let name = |it: &Value| it[field].as_str().expect("a name").to_owned();
+    let mut names = Vec::from_iter(all.as_array().expect("a list").iter().map(name));
+    names.sort();
+    names
+}
+
+/// Returns a peer, and a server that dials it and exports the service `web`.
+fn peered() -> (Agent, Agent) {
+    let peer = Agent::server(&Program::ours(), &["-datacenter=dc2", MESH]);
+    let production = Agent::server(&Program::ours(), &["-node=production", MESH]);
+    establish(&peer, &production);
+    register(&production, "web", "passing");
+    export(&production, &["web"], "west");
+    wait_for_rows(&peer, "/v1/health/service/web?peer=east", 1);
+    (peer, production)
+}
+
+#[test]
+fn a_drill_neither_joins_production_nor_dials_its_peers() {
+    let (peer, production) = peered();
+    let mut client = client_of(&production);
+    let snapshot = save(&production);
+    let mut drill = Agent::server(&Program::ours(), &["-node=drill", MESH]);
+    // The drill is undone and repeated.
+    for snapshot in [&snapshot, &save(&drill), &snapshot] {
+        drill.request_with_retry("PUT", "/v1/snapshot", snapshot);
+    }
+    register(&drill, "only-in-drill", "passing");
+    export(&drill, &["only-in-drill"], "west");
+    wait_for_state(&drill, "west", "FAILING");
+
+    client.terminate();
+    client.restart();
+    // Neither its own snapshot, nor a second restore, nor a restart ends the standby.
+    for snapshot in [save(&drill), snapshot] {
+        assert_eq!(
+            drill.request_with_retry("PUT", "/v1/snapshot", &snapshot).json()["Standby"],
+            true
+        );
+    }
+    drill.terminate();
+    drill.restart();
+    wait_for_state(&drill, "west", "FAILING");
+    drill.request_with_retry("DELETE", "/v1/peering/west", b"");
+    eventually("the deletion", TIMEOUT, || {
+        match drill.request("GET", "/v1/peering/west", b"")?.status {
+            404 => Ok(()),
+            status => Err(status.to_string()),
+        }
+    });
+
+    assert_eq!(peer.get_json("/v1/peering/east")["State"], "ACTIVE");
+    assert_eq!(names(&peer, "/v1/catalog/service/web?peer=east", "ServiceName"), ["web"]);
+    assert_eq!(names(&drill, "/v1/agent/members", "Name"), ["drill"]);
+    assert_eq!(names(&production, "/v1/agent/members", "Name"), ["production", "worker"]);
+    assert_eq!(names(&production, "/v1/catalog/service/consul", "Node"), ["production"]);
+}
+
+#[test]
+fn a_recovery_takes_over_with_its_first_agent_or_on_request() {
+    let (peer, mut production) = peered();
+    let client = client_of(&production);
+    let snapshot = save(&production);
+    production.kill();
+    for (name, has_agent) in [("first", true), ("second", false)] {
+        let new = restored(&snapshot, &[&format!("-node={name}"), MESH]);
+        if has_agent {
+            new.output_of(&["join", &client.address().port(8301).to_string()]);
+        } else {
+            assert!(new.output_of(&["operator", "takeover"]).contains("has taken over"));
+        }
+        register(&new, name, "passing");
+        export(&new, &[name], "west");
+        wait_for_rows(&peer, &format!("/v1/health/service/{name}?peer=east"), 1);
+    }
+}
+
+#[test]
+fn restored_checks_only_run_once_the_original_servers_are_gone() {
+    let arguments = |name| [name, SHARING];
+    let mut production = Agent::server(&Program::ours(), &arguments("-node=production"));
+    production.wait_until_registered("production");
+    let listener = TcpListener::bind((application_address(), 0)).expect("a port");
+    listener.set_nonblocking(true).expect("a listener");
+    let target = listener.local_addr().expect("an address");
+    let add = |server: &Agent, name: &str, target: String| {
+        let service = json!({"Name": name, "Address": "10.0.0.1", "Check": {"TCP": target, "Interval": "1s"}});
+        server.put_with_retry("/v1/agent/service/register", &service.to_string());
+        wait_for_rows(server, &format!("/v1/health/service/{name}?passing"), 1);
+    };
+    add(&production, "web", target.to_string());
+    let snapshot = save(&production);
+    production.put_with_retry("/v1/agent/service/deregister/web", "");
+    let other = TcpListener::bind((target.ip(), 0)).expect("a port");
+    let other = other.local_addr().expect("an address").to_string();
+    // A later probe has succeeded, so those of the removed check are over.
+    add(&production, "later", other.clone());
+    while listener.accept().is_ok() {}
+
+    let drill = restored(&snapshot, &arguments("-node=drill"));
+    for name in ["a", "b", "c"] {
+        add(&drill, name, other.clone());
+    }
+    assert_eq!(listener.accept().err().map(|it| it.kind()), Some(ErrorKind::WouldBlock));
+
+    production.kill();
+    let _recovered = restored(&snapshot, &arguments("-node=recovered"));
+    eventually("a probe", TIMEOUT, || listener.accept().map_err(|error| error.to_string()));
+}
+
+/// Acquires a lock with a new session, releases it, and returns its fencing token.
+fn fencing_token(agent: &Agent) -> u64 {
+    let session = json!({"Node": "n1", "NodeChecks": []}).to_string();
+    let session = agent.request_with_retry("PUT", "/v1/session/create", session.as_bytes()).json();
+    let session = session["ID"].as_str().expect("an ID");
+    let acquired = agent.request_with_retry("PUT", &format!("/v1/kv/lock?acquire={session}"), b"");
+    agent.put(&format!("/v1/kv/lock?release={session}"), "");
+    acquired.header("X-Concord-Fencing-Token").expect("a token").parse().expect("a number")
+}
+
+#[test]
+fn fencing_tokens_grow_in_each_restore_into_empty_servers() {
+    let mut server = Agent::server(&Program::ours(), &["-node=n1"]);
+    server.wait_until_registered("n1");
+    let snapshot = save(&server);
+    server.request_with_retry("PUT", "/v1/snapshot", &snapshot);
+    assert!(fencing_token(&server) < 1000, "a cluster that knows all tokens skips no index");
+    for _ in 0..2 {
+        let highest = (0..20).map(|_| fencing_token(&server)).max().expect("tokens");
+        server.kill();
+        server = restored(&snapshot, &["-node=n1"]);
+        let next = fencing_token(&server);
+        assert!(next > highest && next < 1 << 53, "{next} after {highest}");
+    }
+}
