@@ -32,6 +32,7 @@ const TAKES_ANYTHING: &[(&str, &str, &str)] = &[
     ("PUT", "/v1/session/renew/", "no body"),
     ("POST", "/v1/operator/raft/transfer-leader", "no body"),
     ("POST", "/v1/operator/server-secret/rotate", "no body"),
+    ("POST", "/v1/operator/takeover", "no body"),
     ("POST", "/v1/operator/migration/abort", "no body"),
     ("POST", "/v1/operator/migration/follow", "no body"),
     ("POST", "/v1/operator/migration/switch", "no body"),

@@ -99,7 +99,7 @@ fn a_recovery_takes_over_with_its_first_agent_or_on_request() {
     for (name, has_agent) in [("first", true), ("second", false)] {
         let new = restored(&snapshot, &[&format!("-node={name}"), MESH]);
         if has_agent {
-            new.output_of(&["join", &client.address().port(8301).to_string()]);
+            let _ = new.output_of(&["join", &client.address().port(8301).to_string()]);
         } else {
             assert!(new.output_of(&["operator", "takeover"]).contains("has taken over"));
         }

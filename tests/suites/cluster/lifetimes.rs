@@ -87,6 +87,11 @@ fn a_restore_keeps_the_shared_instances_that_run_now() {
     restore(&others[0], &snapshot);
     assert_eq!(resolve(&others[0], "web.service"), ["192.0.2.1", "192.0.2.3"]);
     until(&true, || others[0].log().contains("restart the applications"));
+    // The original servers still run, so the new ones would not probe the restored check.
+    assert_eq!(
+        other_root.send("POST", "/v1/operator/takeover", &Value::Null).text().trim(),
+        "true"
+    );
 
     target.respond("503 Service Unavailable");
     root.has_status("web", "critical");

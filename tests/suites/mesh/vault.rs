@@ -295,7 +295,7 @@ fn a_drill_changes_nothing_in_vault_until_it_takes_over() {
     let refused = drill.request("PUT", "/v1/connect/ca/configuration", change.as_bytes());
     assert!(refused.expect("a response").text().contains("consul operator takeover"));
 
-    drill.output_of(&["operator", "takeover"]);
+    assert!(drill.output_of(&["operator", "takeover"]).contains("has taken over"));
     eventually("a new intermediate certificate", TIMEOUT, || {
         (vault.mounts().issuers["dc1"].0 != newer).then_some(()).ok_or_else(|| drill.log())
     });

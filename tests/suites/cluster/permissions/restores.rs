@@ -55,7 +55,7 @@ fn deleted_tokens_stay_deleted_until_they_are_revived() {
         );
         let rule = json!({"AuthMethod": name, "BindType": "service", "BindName": "web"});
         agent.manage("PUT", "acl/binding-rule", &rule);
-        let jwt = signer.sign(&json!({"sub": "web", "exp": 9_000_000_000_u64}));
+        let jwt = signer.sign(&json!({"sub": "web", "nbf": 1, "exp": 9_000_000_000_u64}));
         let login = json!({"AuthMethod": name, "BearerToken": jwt});
         text(&agent.call("POST", "acl/login", "", &login).json(), "SecretID")
     });

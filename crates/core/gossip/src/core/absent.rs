@@ -1,7 +1,8 @@
 //! Pings of nodes that failure detection does not cover, because they are unknown or have failed.
 //!
 //! A response does not make an unknown node a member. Its address may come from the snapshot of
-//! another cluster, and a join would merge the two.
+//! another cluster, and a join would merge the two. So would the broadcasts that the node appends to
+//! its ack, which announce the members of its own pool.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -12,7 +13,7 @@ use super::pending::{AbsentPing, StreamPurpose};
 use crate::member::Status;
 use crate::time::Time;
 use crate::wire::packet::encode_compound;
-use crate::wire::swim::{FailureReport, Message, Ping};
+use crate::wire::swim::{Ack, FailureReport, Message, Ping};
 
 impl GossipCore {
     /// Pings nodes by name and address. [`GossipCore::take_responders`] returns the result.
@@ -40,6 +41,19 @@ impl GossipCore {
     /// Returns the nodes that have answered [`GossipCore::ping_absent`] since the last call.
     pub fn take_responders(&mut self) -> BTreeSet<Arc<str>> {
         std::mem::take(&mut self.responders)
+    }
+
+    /// Returns whether a message is the ack of a node that is not a member.
+    pub(super) fn is_ack_of_stranger(&self, from: SocketAddr, message: &Message) -> bool {
+        let Message::Ack(Ack { seq, .. }) = message else { return false };
+        if let Some(ping) = self.absent_pings.get(seq) {
+            return self.peers.get(&ping.name).is_none_or(|peer| peer.addr != from);
+        }
+        let is_awaited = self.probe.as_ref().is_some_and(|probe| probe.seq == *seq)
+            || self.relays.contains_key(seq)
+            || self.verifications.contains_key(seq);
+        // The ping of a late or repeated ack is no longer known.
+        !is_awaited && !self.peers.values().any(|peer| peer.addr == from)
     }
 
     pub(super) fn absent_node_answered(&mut self, name: Arc<str>) {

@@ -380,8 +380,11 @@ impl GossipCore {
             .open_datagram(bytes)
             .inspect_err(|error| self.note_refusal(ProblemKind::Key, from, error))?;
         let (messages, error) = packet::decode_packet(&plain);
+        let is_foreign = messages.iter().any(|it| self.is_ack_of_stranger(from, it));
         for message in messages {
-            self.on_message(from, message);
+            if !is_foreign || matches!(message, Message::Ack(_)) {
+                self.on_message(from, message);
+            }
         }
         error.map_or(Ok(()), Err)
     }

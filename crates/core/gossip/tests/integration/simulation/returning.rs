@@ -106,3 +106,17 @@ fn a_ping_finds_an_unknown_node_by_its_name_without_joining_it() {
     assert_eq!(world.with(0, |core, _| core.take_responders()), ["unknown".into()].into());
     assert!(world.view(0, "unknown").is_none() && world.view(unknown, "0").is_none());
 }
+
+#[test]
+fn a_ping_takes_no_members_from_the_broadcasts_of_another_pool() {
+    let mut world = pool(1, SERVERS, Admission::Server);
+    let [other, joining] = ["other", "joining"].map(|name| world.start(name));
+    let address = world.nodes[other].addr;
+    world.with(joining, |core, now| core.join(now, address));
+    for _ in 0..100 {
+        world.with(0, |core, now| core.ping_absent(now, &[("other".into(), address)]));
+        world.run(Duration::from_millis(20));
+    }
+    assert!(world.view(other, "joining").is_some());
+    assert!(world.view(0, "joining").is_none() && world.view(0, "other").is_none());
+}
