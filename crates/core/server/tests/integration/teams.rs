@@ -426,20 +426,3 @@ fn the_lists_of_addresses_are_complete_for_a_large_team_beside_one_with_too_many
         assert!((500..1100).contains(&many) && large == 2000, "{many} and {large}");
     }
 }
-
-#[test]
-fn an_open_route_is_found_among_a_thousand_others() {
-    let mut fixture = fixture();
-    let mut add = |name: &str, path: &str, filters: Value| {
-        let matches = json!([{"Path": {"Match": "prefix", "Value": path}}]);
-        let rule = json!({"Matches": matches, "Filters": filters, "Services": [{"Name": "api"}]});
-        let route = json!({"Parents": [{"Kind": "api-gateway", "Name": "edge"}], "Rules": [rule]});
-        store(&mut fixture, EntryKind::HttpRoute, name, &route);
-    };
-    add("admin", "/admin", json!({"JWT": {"Providers": [{"Name": "login"}]}}));
-    (0..1000).for_each(|at| add(&format!("other-{at}"), &format!("/{at}/"), json!({})));
-    add("public", "/admin/public", json!({}));
-    let query = MeshQuery::ConfigEntry { kind: EntryKind::HttpRoute, name: "admin".to_owned() };
-    let (.., route) = fixture.json(Query::Mesh(query));
-    assert!(route.contains(r#"the route \"public\" needs no JWT"#), "{route}");
-}

@@ -79,7 +79,7 @@ fn a_rejected_condition_closes_what_is_known_of_its_requests() {
     let of_header = |matcher: Json| json!({"prefix": "/", "headers": [matcher]});
     let present = of_header(json!({"name": "x", "present_match": true}));
     for (given, expected) in [
-        (expression("/admin/bad+"), Some(json!({"prefix": "/admin/bad"}))),
+        (expression("/admin/(bad)"), Some(json!({"prefix": "/admin/"}))),
         (expression("/admin(bad|x)"), Some(json!({"prefix": "/admin"}))),
         (expression("/(bad)"), None),
         (of_header(json!({"name": "x", "string_match": expression("bad")})), Some(present)),
