@@ -355,7 +355,8 @@ mod tests {
         intention delete, join, keygen, kv copy, kv delete, kv import, kv move, kv put, leave, \
         lock, login, logout, migrate abort, migrate export, migrate follow, migrate switch, \
         operator autopilot set-config, operator raft recover, operator raft remove-peer, \
-        operator raft repair, operator raft transfer-leader, peering delete, peering establish, \
+        operator raft repair, operator raft transfer-leader, operator takeover, \
+        peering delete, peering establish, \
         query create, query delete, query update, reload, services deregister, services export, \
         services register, session renew, snapshot agent, snapshot restore, snapshot save, \
         tls ca create, tls cert create";

@@ -245,6 +245,7 @@ const OURS: &[(&str, &str, [u16; 5])] = &[
     ("GET", "operator/replication", [403, 403, 403, 403, 200]),
     ("POST", "operator/replication/accept?source=none", [403, 403, 403, 403, 500]),
     ("POST", "operator/server-secret/rotate", [403, 403, 403, 403, 200]),
+    ("POST", "operator/takeover", [403, 403, 403, 403, 200]),
     ("GET", "agent/connect/call?source=web&destination=db", [200, 403, 200, 200, 200]),
     ("GET", "agent/dns/web", [200, 403, 200, 200, 200]),
     ("GET", "operator/diagnosis", [403, 403, 403, 403, 200]),

@@ -74,6 +74,7 @@ pub const ROWS: &[Operation] = &[
     http("GET /v1/operator/replication", "").added(),
     http("POST /v1/operator/replication/accept", "").untimed("needs a replaced primary datacenter"),
     http("POST /v1/operator/server-secret/rotate", "").added(),
+    http("POST /v1/operator/takeover", "").added(),
     http("GET /v1/operator/migration", "").untimed(MIGRATION),
     http("POST /v1/operator/migration/follow", "").untimed(MIGRATION),
     http("POST /v1/operator/migration/switch", "").untimed(MIGRATION),

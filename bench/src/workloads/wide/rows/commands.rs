@@ -107,6 +107,7 @@ pub const ROWS: &[Operation] = &[
     command("operator raft repair", "").untimed(OFFLINE),
     command("operator raft transfer-leader", "").untimed(MEMBERSHIP),
     command("operator replication", "").added(),
+    command("operator takeover", "").added(),
     command("operator top", "").added(),
     command("operator usage instances", "Billable"),
     command("peering delete -name=peer-{n}", "peer-{n}").after(&[PEERING]),

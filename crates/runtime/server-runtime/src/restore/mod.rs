@@ -72,6 +72,10 @@ impl Planner {
                 let own = before.caller(&self.token).map(|it| it.accessor().to_owned());
                 plan.kept_tokens.extend(own);
                 restored = snapshot.rehearse(live, &plan).0;
+                // The snapshot of another cluster may have revoked the token.
+                if restored.acl_token_by_secret(&self.token).is_none() {
+                    plan.kept_tokens.clear();
+                }
             }
             let after = Access::new(&restored, &self.settings);
             let lockout = || Lockout::find(&before, &after, &self.agent_tokens);
