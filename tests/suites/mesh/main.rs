@@ -232,9 +232,13 @@ fn proxies_serve_without_their_agent_and_get_nothing_twice() {
     assert_eq!(mesh.call("/alone"), Ok("200 api /alone".to_owned()));
     mesh.agent.restart();
     mesh.agent.wait_for_leader();
-    // A change proves that both are connected again.
-    set_intention(&mesh.agent, &json!({"Action": "deny"}));
-    mesh.until("/", "403");
+    // A change proves that both are connected again. A real denial would replace a listener.
+    set_intention(&mesh.agent, &json!({"Action": "deny", "DryRun": true}));
+    eventually("the dry run counts a request", TIMEOUT, || {
+        mesh.call("/")?;
+        let count = mesh.api.metric("http.public_listener.rbac.shadow_denied")?;
+        (count > 0).then_some(()).ok_or_else(|| mesh.api.log())
+    });
     eventually("both proxies are connected", TIMEOUT, || {
         match mesh.agent.get_json("/v1/agent/connect/proxies").as_array().map_or(0, Vec::len) {
             2 => Ok(()),
