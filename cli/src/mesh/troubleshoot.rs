@@ -71,6 +71,8 @@ struct Proxy {
     service: String,
     envoy_version: String,
     rejected: List<Rejection>,
+    /// Cause and remedy if the proxy gets no configuration.
+    finding: Option<String>,
 }
 
 /// Part of the configuration that a proxy has rejected.
@@ -95,6 +97,9 @@ fn list(proxies: &[Proxy]) -> Report {
     let table = table(&["Proxy", "Service", "Envoy", "Rejected"], &rows);
     let mut lines = Vec::from_iter(table.trim_end().lines().map(str::to_owned));
     for proxy in proxies {
+        if let Some(finding) = &proxy.finding {
+            lines.extend([String::new(), format!("{}: {finding}", proxy.id)]);
+        }
         for Rejection { kind, name, reason } in &proxy.rejected {
             lines.push(String::new());
             lines.push(format!("{} rejected the {kind} {name:?}: {reason}", proxy.id));

@@ -3,6 +3,7 @@
 //! `cargo xtask test mesh` fetches Envoy and names it in `CONCORD_ENVOY`.
 
 mod datacenters;
+mod deleted_tokens;
 mod exports;
 mod extensions;
 mod gateway_backends;

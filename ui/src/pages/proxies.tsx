@@ -20,6 +20,7 @@ interface Proxy {
   Service: string;
   EnvoyVersion: string;
   Rejected: Rejection[];
+  Finding?: string;
 }
 
 const PROXIES = "/v1/agent/connect/proxies";
@@ -28,6 +29,7 @@ const byId = (a: Proxy, b: Proxy) => compare(a.ProxyID, b.ProxyID);
 const versionOf = (proxy: Proxy) => (proxy.EnvoyVersion ? `Envoy ${proxy.EnvoyVersion}` : "Unknown version");
 
 function State({ proxy }: { proxy: Proxy }) {
+  if (proxy.Finding) return <Chip status="critical">Token deleted</Chip>;
   const count = proxy.Rejected.length;
   return <Chip status={count > 0 ? "critical" : "passing"}>{count > 0 ? `${count} rejected` : "Accepted"}</Chip>;
 }
@@ -52,7 +54,7 @@ export function Proxies({ route }: { route: Route }) {
           title={p.ProxyID}
           detail={`For ${p.Service}`}
           end={<State proxy={p} />}
-          under={versionOf(p)}
+          under={p.Finding ?? versionOf(p)}
         />
       )}
     />

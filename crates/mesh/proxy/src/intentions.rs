@@ -1,5 +1,9 @@
 //! The proxy's copy of the intentions of its service, from which it decides about callers without
 //! the agent or the servers. Open connections of callers that are no longer allowed are closed.
+//!
+//! If the servers do not know the proxy's token, the copy stays in force, because a restore or a
+//! lagging server can cause that. If the leader confirms that the token was deleted, the proxy
+//! refuses new callers, and closes open connections after a grace period.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -9,13 +13,13 @@ use model::{ConnectVerdict, Intention, WILDCARD};
 use parking_lot::{Mutex, MutexGuard};
 use serde_json::json;
 use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::api::Api;
 use crate::error::ConnectionError;
 use crate::follow::backoff;
-use crate::limits::{HANDSHAKE_TIMEOUT, RETRY_FIRST};
+use crate::limits::{DELETED_TOKEN_GRACE, HANDSHAKE_TIMEOUT, RETRY_FIRST};
 
 /// Status of a response to a token that may not read the intentions.
 const FORBIDDEN: u16 = 403;
@@ -36,6 +40,8 @@ struct State {
     policy: Option<Policy>,
     /// The last request for the intentions has succeeded.
     is_current: bool,
+    /// Time at which the leader first confirmed that the token was deleted.
+    deleted_at: Option<Instant>,
     /// Open connections by the calling service, with a token that is canceled when it is no longer
     /// allowed.
     open: HashMap<String, (usize, CancellationToken)>,
@@ -165,7 +171,7 @@ impl Intentions {
                     // An agent that restarts can have another default.
                     (index, failures) = (0, failures + 1);
                     if error.status() == Some(FORBIDDEN) {
-                        self.lock().policy = None;
+                        Box::pin(self.handle_refusal(&error)).await;
                     }
                     let service = &self.service;
                     let retry_in = backoff(failures);
@@ -173,6 +179,31 @@ impl Intentions {
                     sleep(retry_in).await;
                 }
             }
+        }
+    }
+
+    /// Stops admitting callers, unless the token is only unknown.
+    async fn handle_refusal(&self, refusal: &client::Error) {
+        if !refusal.reason().is_token_unknown() {
+            self.lock().policy = None;
+            return;
+        }
+        let reply = self.client.send(Method::Get, "/v1/acl/token/self", String::new()).await;
+        if reply.is_ok_and(|it| it.header("x-concord-token-deleted") == "true") {
+            self.confirm_deletion();
+        }
+    }
+
+    /// Handles a confirmation that the token was deleted.
+    fn confirm_deletion(&self) {
+        let mut state = self.lock();
+        state.policy = None;
+        let since = *state.deleted_at.get_or_insert_with(|| {
+            tracing::error!(target: "agent::proxy", service = self.service, grace = ?DELETED_TOKEN_GRACE, "the ACL token of this proxy was deleted, so it refuses callers and will close their connections; give it a valid token");
+            Instant::now()
+        });
+        if since.elapsed() >= DELETED_TOKEN_GRACE {
+            state.open.values_mut().for_each(|(_, denied)| std::mem::take(denied).cancel());
         }
     }
 
@@ -226,7 +257,7 @@ impl Intentions {
             tracing::info!(target: "agent::proxy", caller, open = *open, "closing connections: an intention denies them");
             std::mem::take(denied).cancel();
         }
-        state.policy = Some(policy);
+        (state.policy, state.deleted_at) = (Some(policy), None);
         self.loaded.notify_waiters();
     }
 }
@@ -338,5 +369,22 @@ mod tests {
             [true, true, false]
         );
         assert!(intentions.lock().open.is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_deleted_token_closes_connections_after_the_grace_period() {
+        let client = client::Client::new("127.0.0.1:1").unwrap().into();
+        let intentions = Intentions::new(client, "api".to_owned(), Vec::new());
+        intentions.apply(policy(&json!([]), true));
+        let open = intentions.admit("web").await.unwrap().unwrap();
+        intentions.confirm_deletion();
+        // A new token starts the grace period again.
+        intentions.apply(policy(&json!([]), true));
+        sleep(DELETED_TOKEN_GRACE).await;
+        intentions.confirm_deletion();
+        assert!(intentions.admit("web").await.is_err() && !open.denied.is_cancelled());
+        sleep(DELETED_TOKEN_GRACE).await;
+        intentions.confirm_deletion();
+        assert!(open.denied.is_cancelled());
     }
 }

@@ -68,3 +68,6 @@ pub const DESTINATION_IDLE: Duration = Duration::from_mins(10);
 
 /// Targets that a node proxy follows with their own queries. Each needs a connection.
 pub const TARGETS_MAX: usize = 64;
+
+/// Time from the first confirmation that the proxy's token was deleted until it closes connections.
+pub(crate) const DELETED_TOKEN_GRACE: Duration = Duration::from_secs(60);

@@ -192,7 +192,9 @@ pub async fn translate_token(call: &Call<'_>) -> HttpResult {
 pub async fn token_self(call: &Call<'_>) -> HttpResult {
     match query(call, AclQuery::TokenSelf).await {
         Err(failure) if failure.reason() == ErrorReason::UnknownToken => {
-            Err(missing(AclObject::Token).with_reason(ErrorReason::UnknownToken))
+            let unknown = missing(AclObject::Token).with_reason(ErrorReason::UnknownToken);
+            let is_deleted = matches!(call.send(operation::is_token_deleted()).await, Ok(true));
+            Err(if is_deleted { unknown.with_deleted_token() } else { unknown })
         }
         response => response,
     }

@@ -36,6 +36,7 @@ const BLOCKING_QUERY: HeaderValue = HeaderValue::from_static("blocking-query");
 const FILTERED_BY_ACLS: HeaderName = HeaderName::from_static("x-consul-results-filtered-by-acls");
 const ERROR_REASON: HeaderName = HeaderName::from_static(model::ERROR_REASON_HEADER);
 const FENCING_TOKEN: HeaderName = HeaderName::from_static("x-concord-fencing-token");
+const TOKEN_DELETED: HeaderName = HeaderName::from_static("x-concord-token-deleted");
 const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 
 /// Response of a handler, including 404 for a missing object.
@@ -326,6 +327,13 @@ impl Failure {
     #[must_use]
     pub fn closing(mut self) -> Self {
         self.close = true;
+        self
+    }
+
+    /// Reports that the leader has recorded the deletion of the caller's token.
+    #[must_use]
+    pub fn with_deleted_token(mut self) -> Self {
+        self.headers.push((TOKEN_DELETED, HeaderValue::from_static("true")));
         self
     }
 

@@ -2,9 +2,10 @@
 //!
 //! `listener` accepts connections, `grpc` frames messages, `stream` serves one proxy,
 //! `registration` looks up that proxy's registration, and `follow` watches the inputs of its
-//! configuration. `ledger` allocates the memory budget for these inputs. The crate `xds` computes
-//! the resources.
+//! configuration. `ledger` allocates the memory budget for these inputs. `deleted` serves the
+//! proxies whose token was deleted. The crate `xds` computes the resources.
 
+mod deleted;
 mod explain;
 mod follow;
 mod grpc;

@@ -1,5 +1,6 @@
 //! Connections of proxies. Until a stream shows a valid token, its connection has small limits, and
-//! no request is read.
+//! no request is read. Only a token whose deletion the leader confirms gets a short stream within
+//! these limits.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, TcpListener as StdListener};
@@ -12,7 +13,7 @@ use budget::{Class, Flow, PendingConnection, PendingConnections, Reservation, Si
 use bytes::Bytes;
 use h2::server::SendResponse;
 use http::Request;
-use model::Token;
+use model::{ErrorReason, Token};
 use rpc::tls::AgentTls;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, UnixListener};
@@ -29,7 +30,7 @@ use xds::limits::{
 
 use crate::grpc::{self, Requests};
 use crate::inbox::Inbox;
-use crate::{XdsContext, refusal, stream};
+use crate::{XdsContext, deleted, refusal, stream};
 
 /// The only method.
 const DELTA: &str =
@@ -289,8 +290,14 @@ async fn serve_connection(
     }
 }
 
+/// Token of a call that is served.
+enum Credential {
+    Valid(Token),
+    Deleted(Token),
+}
+
 /// Checks a call by its path and token.
-async fn authenticate(shared: &XdsContext, path: &str, token: Token) -> Result<Token, Status> {
+async fn authenticate(shared: &XdsContext, path: &str, token: Token) -> Result<Credential, Status> {
     match path {
         DELTA => {}
         STATE_OF_THE_WORLD => {
@@ -299,11 +306,19 @@ async fn authenticate(shared: &XdsContext, path: &str, token: Token) -> Result<T
         }
         _ => return Err(Status::new(Code::Unimplemented, "unknown method")),
     }
-    let caller = shared.acl_resolver.caller(&token).await.map_err(refusal)?;
+    let caller = match shared.acl_resolver.caller(&token).await {
+        Ok(caller) => caller,
+        Err(error) => {
+            let is_deleted = error.reason == ErrorReason::UnknownToken
+                && deleted::is_confirmed(shared, &token).await;
+            return if is_deleted { Ok(Credential::Deleted(token)) } else { Err(refusal(error)) };
+        }
+    };
+    shared.proxies.deleted.forget(&token);
     if !caller.allows_some(Resource::Service, Level::Write) {
         return Err(refusal(caller.lacks(Resource::Service, "", Level::Write)));
     }
-    Ok(token)
+    Ok(Credential::Valid(token))
 }
 
 /// Serves one call. Returns its memory if it has authenticated the connection.
@@ -328,7 +343,21 @@ fn serve_stream(
     let authenticated =
         Box::pin(async move { authenticate(&shared, head.uri.path(), token).await });
     async move {
-        let admitted = authenticated.await.and_then(|token| {
+        let token = match authenticated.await {
+            Ok(Credential::Valid(token)) => Ok(token),
+            Ok(Credential::Deleted(token)) => {
+                let account = port.shared.acl_resolver.account(&token, source);
+                let requests = Requests::new(inbox, &account);
+                let mut responses = grpc::accept(respond)?;
+                let served =
+                    deleted::serve(&port.shared, &token, &account, requests, &mut responses);
+                let status = Box::pin(served).await.err()?;
+                responses.end(&status);
+                return None;
+            }
+            Err(status) => Err(status),
+        };
+        let admitted = token.and_then(|token| {
             let account = port.shared.acl_resolver.account(&token, source);
             let memory =
                 account.try_reserve(Class::Stream, STREAM_BYTES).map_err(grpc::exhausted)?;

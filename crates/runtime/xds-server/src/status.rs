@@ -9,6 +9,8 @@ use serde_json::{Map, json};
 use tokio::sync::{mpsc, oneshot};
 use xds::{Kind, Session, Snapshot, TooLarge};
 
+use crate::deleted::DeletedTokens;
+
 /// A request for the configuration of a proxy.
 pub(crate) type ConfigRequest = oneshot::Sender<Result<Json, TooLarge>>;
 
@@ -16,6 +18,7 @@ pub(crate) type ConfigRequest = oneshot::Sender<Result<Json, TooLarge>>;
 #[derive(Debug, Default)]
 pub struct Proxies {
     streams: Mutex<BTreeMap<u64, Entry>>,
+    pub(crate) deleted: DeletedTokens,
 }
 
 #[derive(Debug)]
@@ -96,7 +99,20 @@ impl Proxies {
                 "Rejected": entry.rejections,
             })
         };
-        self.lock().values().filter(|entry| is_visible(&entry.service)).map(rendered).collect()
+        let mut deleted = self.deleted.proxies();
+        let streams = self.lock();
+        // A proxy that is connected again has a new token.
+        deleted.retain(|(id, it)| {
+            is_visible(&it.service) && streams.values().all(|entry| entry.proxy != *id)
+        });
+        let deleted = deleted.iter().map(|(id, it)| {
+            json!({
+                "ProxyID": id, "Service": it.service, "EnvoyVersion": it.version, "Rejected": [],
+                "Finding": it.finding(),
+            })
+        });
+        let connected = streams.values().filter(|entry| is_visible(&entry.service));
+        connected.map(rendered).chain(deleted).collect()
     }
 
     /// Returns the service of a proxy, and a future that computes its current configuration, by
