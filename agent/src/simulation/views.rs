@@ -156,8 +156,10 @@ async fn watch(number: usize, agent: usize, consistency: Consistency) {
             options.min_index = if rand::random_ratio(1, 4) { 0 } else { meta.index };
             let outcome = (json_of(&body), meta.is_filtered);
             let is_wrong = HISTORY.with_borrow_mut(|it| {
-                let is_equal =
-                    it.fresh.get(&(number, meta.index)).map(|all| all.contains(&outcome));
+                // Hidden keys do not move the index, but can change the header that reports them.
+                let is_of_keys = matches!(query, Query::KvList { .. });
+                let fits = |it: &Outcome| it.0 == outcome.0 && (is_of_keys || it.1 == outcome.1);
+                let is_equal = it.fresh.get(&(number, meta.index)).map(|all| all.iter().any(fits));
                 it.compared += usize::from(is_equal.is_some());
                 it.last.insert((number, agent), outcome);
                 is_equal == Some(false)

@@ -6,7 +6,8 @@
 //! compares without case are compared without case here too.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Bound;
 
 use crate::access::{Access, Default, Level, Resource};
 use crate::rules::Rules;
@@ -38,8 +39,8 @@ impl GrantedAccess {
 /// Named rules of one resource.
 #[derive(Clone, Debug, std::default::Default)]
 struct Names {
-    exact: HashMap<Box<[u8]>, GrantedAccess>,
-    prefixes: HashMap<Box<[u8]>, GrantedAccess>,
+    exact: BTreeMap<Box<[u8]>, GrantedAccess>,
+    prefixes: BTreeMap<Box<[u8]>, GrantedAccess>,
     /// Prefix lengths in descending order.
     lengths: Vec<usize>,
 }
@@ -68,6 +69,14 @@ impl Names {
         prefixes
             .into_iter()
             .find_map(|prefix| self.prefixes.get(prefix).map(|grant| (true, prefix, *grant)))
+    }
+
+    /// Returns the access of the rules whose names start with a prefix.
+    fn below(&self, prefix: &[u8]) -> impl Iterator<Item = Access> {
+        [&self.exact, &self.prefixes].into_iter().flat_map(move |rules| {
+            let later = rules.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
+            later.take_while(move |(name, _)| name.starts_with(prefix)).map(|(_, it)| it.access)
+        })
     }
 
     fn all(&self) -> impl Iterator<Item = (&[u8], GrantedAccess)> {
@@ -221,9 +230,7 @@ impl Authorizer {
             || self.default_allows(resource),
             |(_, _, grant)| grant.access.grants(level),
         );
-        base && names
-            .all()
-            .all(|(name, grant)| !name.starts_with(prefix) || grant.access.grants(level))
+        base && names.below(prefix).all(|access| access.grants(level))
     }
 
     /// Returns whether a level is granted for any name that starts with one of these prefixes.
@@ -239,13 +246,9 @@ impl Authorizer {
         let Some(names) = self.named.get(&resource) else {
             return default && prefixes.next().is_some();
         };
-        let granting = names.all().filter(|(_, grant)| grant.access.grants(level));
-        let mut granted: Vec<&[u8]> = granting.map(|(name, _)| name).collect();
-        granted.sort_unstable();
         prefixes.any(|prefix| {
             let prefix = &*comparable(resource, prefix);
-            let next = granted.get(granted.partition_point(|name| *name < prefix));
-            next.is_some_and(|name| name.starts_with(prefix))
+            names.below(prefix).any(|access| access.grants(level))
                 || names.find_prefix(prefix).map_or(default, |(.., it)| it.access.grants(level))
         })
     }

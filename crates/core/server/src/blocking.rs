@@ -2,29 +2,33 @@
 //! the given one, or when it times out. This module is independent of the async runtime: the caller
 //! provides the timer.
 //!
-//! A blocking query does not hold a view of the state. It only wakes when its data changes and then
-//! compares the index first. Equal queries share the evaluation and the encoded result. It also
-//! returns when the permissions of its token change, so that caches which follow it lose access at
-//! once.
+//! A blocking query holds neither a view of the state nor a result, only the fingerprint of the
+//! result that its caller has. It wakes when both its source and the rows that it has read have
+//! changed, evaluates the query again, and returns if the fingerprint differs. Equal queries share
+//! the evaluation and the encoded result. It also returns after a restore, and when the permissions
+//! of its token change, so that caches which follow it lose access at once.
 
 use std::future::Future;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
+use acl::{Level, Resource};
 use filter::Filter;
 use futures::future::{Either, select};
 use model::{Timestamp, Token};
 use state::{Reader, Source, Table, View, Watches};
 
-use crate::acl::{AclQuery, Caller, Guard};
+use crate::acl::{AclQuery, Caller, Guard, visibility};
 use crate::endpoint;
 use crate::endpoint::listing::Listing;
 use crate::limits::{
-    FILTER_STEPS_MAX, JITTER_PART, UNAUTHENTICATED_FILTER_STEPS_MAX, WAIT_DEFAULT, WAIT_MAX,
+    COMPARED_ROWS_MAX, FILTER_STEPS_MAX, JITTER_PART, UNAUTHENTICATED_FILTER_STEPS_MAX,
+    WAIT_DEFAULT, WAIT_MAX,
 };
 use crate::request::views::HeldView;
-use crate::request::{Body, ErrorKind, Form, Page, Query, ReadOptions, RequestError};
-use crate::result_cache::{QueryResult, ReadKey, ResultCache};
+use crate::request::{Body, ErrorKind, Form, Page, Query, ReadOptions, RequestError, UiQuery};
+use crate::result_cache::{Evaluation, Fingerprint, QueryResult, ReadKey, ResultCache};
 use crate::views::{FeedHold, FeedKey, has_deltas};
 
 /// Requester of a read. Its permissions are resolved again for each view, because they can change
@@ -102,7 +106,6 @@ where
 {
     let min_index = if query.can_block() { options.min_index } else { 0 };
     let read = Read::new(shared, requester, options, query, min_index > 0)?;
-    let source = endpoint::source(&read.query, read.has_filter);
     if min_index == 0 {
         return read.answer(&reader.load());
     }
@@ -114,37 +117,29 @@ where
         if read.held.and_then(|it| it.permissions).is_some_and(|it| it != caller.policies_hash()) {
             return read.answer(&view);
         }
-        let waits = view.index_of(source.as_source()) <= min_index;
-        let listing = waits.then(|| read.listing(&caller)).flatten();
+        if read.index(&view, &caller) > min_index {
+            return read.answer_as(&view, &caller);
+        }
+        let listing = read.listing(&caller);
         let feed = listing.and_then(|(key, listing)| shared.feeds.hold(&view, &key, &listing));
-        let is_cached = waits && feed.is_none() && read.form == Form::Json;
+        let is_cached = feed.is_none() && read.form == Form::Json;
         let slot = (feed, is_cached.then(|| shared.slot(&read.key(&caller))));
         (caller.accessor().to_owned(), view.permission_version(caller.accessor()), slot)
     };
     let mut sleep = Some(sleep);
     let mut deadline = pin!(None);
-    let mut last_index = 0;
-    let mut was_absent = false;
+    let mut wait = Wait { min_index, compares: !options.awaits_index, ..Wait::default() };
     loop {
-        let watches = {
+        let (source, of_token) = {
             let view = reader.load();
-            let index = view.index_of(source.as_source());
-            // A server that lags behind the caller may not have the rows that the caller saw yet.
-            let is_absent = view.index() >= min_index
-                && view.restore_index() <= min_index
-                && has_no_rows(&view, &read.query, source.as_source());
-            // The first view proves nothing: the caller may not know of a deletion yet.
-            let stays_absent = std::mem::replace(&mut was_absent, is_absent) && is_absent;
-            // The index decreases if a node or the last gateway of a kind is deleted.
-            if (index > min_index && !stays_absent)
-                || index < std::mem::replace(&mut last_index, index)
-                || view.permission_version(&accessor) != permissions
+            let caller = requester.caller(&view, &read.query)?;
+            let is_permitted_alike = view.permission_version(&accessor) == permissions;
+            match if is_permitted_alike { wait.check(&read, &view, &caller) } else { Next::Answer }
             {
-                return read.answer(&view);
+                Next::Answer => return read.answer_as(&view, &caller),
+                Next::Reload => continue,
+                Next::Await(source) => (source, view.permission_watches(&accessor)),
             }
-            let mut watches = view.watches(source.as_source());
-            watches.extend(view.permission_watches(&accessor));
-            watches
         };
         if let Some(sleep) = sleep.take() {
             deadline.set(Some(sleep(wait_time(options.wait_ms, random))));
@@ -152,23 +147,89 @@ where
         let Some(timer) = deadline.as_mut().as_pin_mut() else {
             return read.answer(&reader.load());
         };
-        if let Either::Right(_) = select(pin!(watches.fired()), timer).await {
+        let changed = async {
+            if let Some(reads) = wait.known.as_ref().and_then(|known| known.reads.as_ref()) {
+                reads.fired().await;
+            }
+            source.fired().await;
+        };
+        // The timer comes first, because the data can change faster than it is compared.
+        if let Either::Left(_) = select(timer, select(pin!(changed), pin!(of_token.fired()))).await
+        {
             return read.answer(&reader.load());
         }
     }
 }
 
-/// Returns true if the subject of a query is known to be missing.
-pub(crate) fn has_no_rows(view: &View, query: &Query, source: Source<'_>) -> bool {
-    match query {
-        // A row that is created and deleted again changes these results.
-        Query::KvHistory { .. }
-        | Query::KvAt { .. }
-        | Query::KvSince { .. }
-        | Query::Changes(_) => false,
-        Query::ServiceChecks { service, .. } => view.checks_of(service).next().is_none(),
-        Query::NodeChecks { node } => view.checks_on(node).next().is_none(),
-        _ => view.is_absent(source),
+/// Result that the caller of a blocking query has.
+struct Known {
+    fingerprint: Fingerprint,
+    /// Latest index at which the result was found to be the same.
+    index: u64,
+    restore_index: u64,
+    /// Watches of the rows that the query has read then; `None` if only its source is watched.
+    reads: Option<Watches>,
+}
+
+/// Next step of a blocking query.
+enum Next {
+    Answer,
+    /// Decide on a newer view.
+    Reload,
+    /// Wait for the recorded reads, and for these watches of the source.
+    Await(Watches),
+}
+
+/// Progress of a blocking query.
+#[derive(Default)]
+struct Wait {
+    min_index: u64,
+    /// False if only the index decides.
+    compares: bool,
+    last_index: u64,
+    /// `None` while the result of the caller is unknown, so that the index decides.
+    known: Option<Box<Known>>,
+    /// Number of rows that the comparisons have visited.
+    visited: u64,
+}
+
+impl Wait {
+    fn check(&mut self, read: &Read<'_>, view: &View, caller: &Caller) -> Next {
+        let index = read.index(view, caller);
+        let last_index = std::mem::replace(&mut self.last_index, index);
+        let needs_result = match &self.known {
+            Some(known) if known.restore_index != view.restore_index() => return Next::Answer,
+            Some(known) => known.reads.as_ref().map_or(known.index != index, |it| !it.are_fresh()),
+            // The index decreases if a node or the last gateway of a kind is deleted.
+            None if index > self.min_index || index < last_index => return Next::Answer,
+            // A server that lags behind the caller has an older result than the caller.
+            None => {
+                self.compares && view.index() >= self.min_index && !read.follows_index(view, caller)
+            }
+        };
+        if needs_result {
+            let start = state::visited_rows();
+            let found = read.fingerprint(view, caller);
+            self.visited += state::visited_rows() - start;
+            let before = self.known.as_ref().map(|known| known.fingerprint);
+            match found {
+                // A shared result can contain a change that this view lacks.
+                Some((_, state_index, _)) if state_index > view.index() => return Next::Reload,
+                Some((fingerprint, _, reads))
+                    if before.is_none_or(|it| {
+                        it == fingerprint && self.visited <= COMPARED_ROWS_MAX
+                    }) =>
+                {
+                    let restore_index = view.restore_index();
+                    self.known = Some(Box::new(Known { fingerprint, index, restore_index, reads }));
+                }
+                _ if before.is_some() => return Next::Answer,
+                _ => self.compares = false,
+            }
+        }
+        // Without a comparison, the time of the answer would show which hidden name was written.
+        let stand_in = visibility::stand_in(caller, read.source()).filter(|_| self.known.is_none());
+        Next::Await(view.watches(stand_in.unwrap_or(read.source())))
     }
 }
 
@@ -272,28 +333,132 @@ impl<'a> Read<'a> {
         Some((FeedKey { query, filter, form: self.form, policies }, listing))
     }
 
+    fn source(&self) -> Source<'_> {
+        endpoint::source(&self.query, self.has_filter).as_source()
+    }
+
+    fn index(&self, view: &View, caller: &Caller) -> u64 {
+        visibility::index_of(view, caller, self.source())
+    }
+
+    /// Returns whether each change of the index counts as a change of the result, so that no
+    /// comparison is needed.
+    fn follows_index(&self, view: &View, caller: &Caller) -> bool {
+        let has_all_rows = match &self.query {
+            // The result contains the progress of the replication.
+            Query::Changes(_) => return true,
+            // Programs such as APISIX take its return as the signal that any instance has changed.
+            Query::Services { meta } => meta.is_empty(),
+            Query::KvGet { .. } | Query::KvList { .. } => true,
+            Query::ServiceHealth { tags, passing, meta, .. } => {
+                tags.is_empty()
+                    && !passing
+                    && meta.is_empty()
+                    && caller.allows_all(Resource::Node, Level::Read)
+            }
+            _ => false,
+        };
+        has_all_rows
+            && !self.has_filter
+            && self.page.is_whole()
+            && visibility::stand_in(caller, self.source()).is_none()
+            && !view.is_absent(self.source())
+    }
+
+    /// Returns whether the reads of an evaluation can be narrower than the source, and cover the
+    /// whole result.
+    fn is_recorded(&self, view: &View, caller: &Caller) -> bool {
+        match (&self.query, self.source()) {
+            (_, Source::Key(_) | Source::Prefix(_) | Source::Service(_) | Source::Imported(..)) => {
+                false
+            }
+            (
+                Query::Ui(
+                    UiQuery::Node { .. } | UiQuery::GatewayServices { .. } | UiQuery::Access { .. },
+                ),
+                _,
+            ) => true,
+            // These also depend on data beside the trees.
+            (Query::Ui(_) | Query::Changes(_), _) => false,
+            // The permissions of the caller are resolved before the evaluation.
+            (Query::Acl(_), _) => {
+                caller.is_unrestricted() || view.acl_token(caller.accessor()).is_some()
+            }
+            _ => true,
+        }
+    }
+
+    /// Calls a function, and returns the watches of its reads if they are recorded.
+    fn record<T>(
+        &self,
+        view: &View,
+        caller: &Caller,
+        read: impl FnOnce() -> T,
+    ) -> (T, Option<Watches>) {
+        if !self.is_recorded(view, caller) {
+            return (read(), None);
+        }
+        state::record_reads(|| {
+            if matches!(self.query, Query::Acl(_)) && !caller.is_unrestricted() {
+                // This reads the token with its roles and policies.
+                let _ = view.permission_version(caller.accessor());
+            }
+            read()
+        })
+    }
+
+    /// Returns the fingerprint of the result, the index of its state, and the watches of its reads.
+    /// Returns `None` if the query fails.
+    fn fingerprint(
+        &self,
+        view: &View,
+        caller: &Caller,
+    ) -> Option<(Fingerprint, u64, Option<Watches>)> {
+        if let Some((key, listing)) = self.listing(caller)
+            && let Some(fingerprint) = self.shared.feeds.fingerprint(view, &key, &listing)
+        {
+            let rows = || view.row_set(listing.source);
+            let reads = self.is_recorded(view, caller).then(|| state::record_reads(rows).1);
+            return Some((fingerprint, view.index(), reads.flatten()));
+        }
+        let found = self.evaluation(view, caller).ok()?;
+        Some((found.fingerprint()?, found.state_index, found.reads.clone()))
+    }
+
+    /// Returns the result with its watches, from the cache if equal reads share it.
+    fn evaluation(&self, view: &View, caller: &Caller) -> Result<Arc<Evaluation>, RequestError> {
+        let evaluate = || {
+            // The watches must be created before the state is read, so that later changes
+            // invalidate the result.
+            let source = self.watches(view);
+            let (result, reads) = self.record(view, caller, || self.make(view, caller));
+            Ok(Evaluation::new(view, result?, source, reads))
+        };
+        if self.is_shared() {
+            self.shared.answer(&self.shared.slot(&self.key(caller)), view.index(), evaluate)
+        } else {
+            evaluate().map(Arc::new)
+        }
+    }
+
     fn answer(&self, view: &View) -> Result<Reading, RequestError> {
-        let caller = self.requester.caller(view, &self.query)?;
-        let source = endpoint::source(&self.query, self.has_filter);
+        self.answer_as(view, &self.requester.caller(view, &self.query)?)
+    }
+
+    fn answer_as(&self, view: &View, caller: &Caller) -> Result<Reading, RequestError> {
         // The index is taken from this view even if the cached result is from another one. The
         // result is never older than the index.
-        let index = view.index_of(source.as_source()).max(1);
-        let delta = match self.held.zip(self.listing(&caller)) {
+        let index = self.index(view, caller).max(1);
+        let delta = match self.held.zip(self.listing(caller)) {
             Some((held, (key, listing))) => self.shared.feeds.answer(view, &key, &listing, held)?,
             None => None,
         };
         let QueryResult { body, fencing_token, is_filtered } = if let Some(result) = delta {
             result
         } else if self.is_shared() {
-            let slot = self.shared.slot(&self.key(&caller));
-            // The watches must be created before the state is read, so that later changes
-            // invalidate the result.
-            self.shared.answer(&slot, view.index(), || {
-                let watches = self.watches(view);
-                Ok((self.make(view, &caller)?, watches))
-            })?
+            self.evaluation(view, caller)?.result.clone()
         } else {
-            self.make(view, &caller)?
+            self.make(view, caller)?
         };
         let expiration = || caller.token().and_then(|token| token.expiration_time);
         let valid_until = self.held.map(|_| expiration().unwrap_or(Timestamp(u64::MAX)));
@@ -366,7 +531,7 @@ impl<'a> Read<'a> {
 
     /// Returns the data that the result depends on.
     fn watches(&self, view: &View) -> Watches {
-        let mut watches = view.watches(endpoint::source(&self.query, self.has_filter).as_source());
+        let mut watches = view.watches(self.source());
         if endpoint::is_sorted_by_distance(&self.query) {
             watches.extend(view.watches(Source::Tables(&[Table::Coordinates])));
         }

@@ -27,6 +27,13 @@ pub const WAIT_MAX: Duration = Duration::from_secs(600);
 /// that started together from returning together.
 pub const JITTER_PART: u32 = 16;
 
+/// Number of rows that a blocking query may visit to find its result unchanged. It then returns
+/// that result, so that the client paces the evaluations of a large and busy query.
+pub const COMPARED_ROWS_MAX: u64 = 1_000_000;
+
+/// Number of slashes in the cursor of a page that are tried as the end of a name.
+pub(crate) const CURSOR_SLASHES_MAX: usize = 8;
+
 /// Maximum number of cached results.
 pub const CACHED_RESULTS_MAX: usize = 4096;
 

@@ -1,8 +1,9 @@
 //! Cache of query results. Equal queries on unchanged data share one evaluation and one result,
 //! either encoded or as rows.
 //!
-//! A result is valid as long as the watches of its view have not fired, so writes do not have to
-//! invalidate it. A lookup takes a shared lock on one shard of the map and allocates no memory.
+//! A result is valid until both its source and the rows that it has read have changed, which watches
+//! report, so writes do not have to invalidate it. A lookup takes a shared lock on one shard of the
+//! map and allocates no memory.
 //!
 //! Rows share their data with the state, but keep it alive when the state replaces it. Outdated
 //! rows are therefore dropped before further ones are stored, so all belong to one version of the
@@ -13,8 +14,8 @@
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -28,7 +29,7 @@ use verdict::sync::SyncReports;
 use crate::limits::{BRIEF_RESPONSE_BYTES, CACHED_RESULTS_MAX, SHARED_BYTES_MAX, SHARED_ROW_BYTES};
 use crate::request::{Body, Form, Page, Query, RequestError, Rows};
 use crate::verdicts::observations::Observations;
-use crate::views::Feeds;
+use crate::views::{Feeds, hash};
 
 const SHARDS: usize = 16;
 
@@ -57,17 +58,61 @@ pub(crate) struct QueryResult {
     pub(crate) is_filtered: bool,
 }
 
-struct CachedEvaluation {
-    result: QueryResult,
-    watches: Watches,
-    /// Reserved size, released when the result is dropped.
-    _budget: SizeGuard,
+/// Hash of the body of a result. It leaves out the header for hidden rows, because their changes
+/// must not end a wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Fingerprint(pub(crate) u128);
+
+/// Result of a query with the data that it depends on.
+pub(crate) struct Evaluation {
+    pub(crate) result: QueryResult,
+    /// Index of the state from which it is.
+    pub(crate) state_index: u64,
+    /// Watches of the source of the query.
+    source: Watches,
+    /// Watches of the rows that it has read, if they were recorded.
+    pub(crate) reads: Option<Watches>,
+    fingerprint: OnceLock<Option<Fingerprint>>,
+    /// Reserved size while it is cached, released when the result is dropped.
+    budget: Option<SizeGuard>,
+}
+
+impl Evaluation {
+    /// Creates an evaluation on a view, from which both sets of watches must be.
+    pub(crate) fn new(
+        view: &View,
+        result: QueryResult,
+        source: Watches,
+        reads: Option<Watches>,
+    ) -> Self {
+        let (state_index, fingerprint) = (view.index(), OnceLock::new());
+        Self { result, state_index, source, reads, fingerprint, budget: None }
+    }
+
+    /// Each set of watches covers all changes of the result, so one fresh set is enough.
+    fn is_fresh(&self) -> bool {
+        self.source.are_fresh() || self.reads.as_ref().is_some_and(Watches::are_fresh)
+    }
+
+    /// Returns the fingerprint of the result, which is computed once.
+    pub(crate) fn fingerprint(&self) -> Option<Fingerprint> {
+        *self.fingerprint.get_or_init(|| {
+            Some(Fingerprint(match &self.result.body {
+                Body::Json { found, json } => hash(&[u8::from(*found)], json),
+                // Its other fields only repeat the index of the state.
+                Body::Rows(Rows::KvSince(it)) => {
+                    hash(&[], &rmp_serde::to_vec(&(&it.entries, &it.deleted, it.is_complete)).ok()?)
+                }
+                Body::Rows(rows) => hash(&[], &rmp_serde::to_vec_named(rows).ok()?),
+            }))
+        })
+    }
 }
 
 /// Cache entry of a query.
 #[derive(Default)]
 pub(crate) struct Slot {
-    cached: ArcSwapOption<CachedEvaluation>,
+    cached: ArcSwapOption<Evaluation>,
     /// Held during an evaluation, so that concurrent equal queries wait for its result.
     evaluating: Mutex<()>,
     /// True if the last result was too large for a brief thread, which must then not wait for one.
@@ -231,10 +276,7 @@ impl ResultCache {
             return;
         }
         let is_outdated = |slot: &&Arc<Slot>| {
-            slot.cached
-                .load()
-                .as_ref()
-                .is_some_and(|it| it.result.has_rows() && !it.watches.are_fresh())
+            slot.cached.load().as_ref().is_some_and(|it| it.result.has_rows() && !it.is_fresh())
         };
         for shard in &self.shards {
             let map = shard.read();
@@ -252,8 +294,8 @@ impl ResultCache {
         &self,
         slot: &Slot,
         index: u64,
-        evaluate: impl FnOnce() -> Result<(QueryResult, Watches), RequestError>,
-    ) -> Result<QueryResult, RequestError> {
+        evaluate: impl FnOnce() -> Result<Evaluation, RequestError>,
+    ) -> Result<Arc<Evaluation>, RequestError> {
         let known = || {
             let is_too_large = || slot.is_large.load(Ordering::Relaxed) && (self.is_brief)();
             let refusal = || Err(RequestError::response_too_large("the result is large"));
@@ -267,24 +309,22 @@ impl ResultCache {
             return result;
         }
         slot.cached.store(None);
-        let (result, watches) = evaluate().inspect_err(|error| {
+        let mut evaluation = evaluate().inspect_err(|error| {
             slot.is_large.store(error.reason == ErrorReason::ResponseTooLarge, Ordering::Relaxed);
         })?;
-        let bytes = result.bytes();
+        let bytes = evaluation.result.bytes();
         slot.is_large.fetch_and(bytes > BRIEF_RESPONSE_BYTES, Ordering::Relaxed);
-        if result.has_rows() {
+        if evaluation.result.has_rows() {
             self.drop_outdated_rows(index);
         }
         // A result that is already outdated would be of no use, and the search may have passed.
-        if slot.key.is_some() && watches.are_fresh() && self.has_capacity(bytes) {
-            let budget = self.reserve(bytes);
-            slot.cached.store(Some(Arc::new(CachedEvaluation {
-                result: result.clone(),
-                watches,
-                _budget: budget,
-            })));
+        let is_kept = slot.key.is_some() && evaluation.is_fresh() && self.has_capacity(bytes);
+        evaluation.budget = is_kept.then(|| self.reserve(bytes));
+        let evaluation = Arc::new(evaluation);
+        if is_kept {
+            slot.cached.store(Some(Arc::clone(&evaluation)));
         }
-        Ok(result)
+        Ok(evaluation)
     }
 }
 
@@ -299,15 +339,11 @@ fn evict(shard: &Shard, is_enough: impl Fn(usize) -> bool) {
 
 impl Slot {
     fn is_fresh(&self) -> bool {
-        self.cached.load().as_ref().is_some_and(|cached| cached.watches.are_fresh())
+        self.cached.load().as_ref().is_some_and(|cached| cached.is_fresh())
     }
 
-    fn fresh(&self) -> Option<QueryResult> {
-        let cached = self.cached.load();
-        cached
-            .as_ref()
-            .filter(|cached| cached.watches.are_fresh())
-            .map(|cached| cached.result.clone())
+    fn fresh(&self) -> Option<Arc<Evaluation>> {
+        self.cached.load_full().filter(|cached| cached.is_fresh())
     }
 }
 

@@ -18,6 +18,14 @@ pub(crate) fn key<const N: usize>(parts: [&str; N]) -> Bytes {
     bytes
 }
 
+/// Returns the text at the start of an encoded key, and whether that is its whole first part. The
+/// text is `None` if it ends within a character or has escaped bytes.
+pub(crate) fn first_part(bytes: &[u8]) -> (Option<&str>, bool) {
+    let end = bytes.iter().position(|byte| *byte == END);
+    let part = &bytes[..end.unwrap_or(bytes.len())];
+    (std::str::from_utf8(part).ok().filter(|_| !part.contains(&ESCAPE)), end.is_some())
+}
+
 fn push(bytes: &mut Bytes, part: &str) {
     // Checking the whole part first allows comparing and copying many bytes at once.
     if part.bytes().fold(true, |is_plain, byte| is_plain & (byte > ESCAPE) & byte.is_ascii()) {

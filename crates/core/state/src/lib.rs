@@ -35,6 +35,7 @@ mod outcome;
 mod quota;
 mod radix;
 mod read_limits;
+mod reads;
 mod repetition;
 mod restore;
 #[cfg(test)]
@@ -72,7 +73,9 @@ pub use migration_step::{Migration, MigrationStep};
 pub use origin::Origin;
 pub use outcome::Outcome;
 pub use quota::{Quota, TeamUse};
+pub use radix::Branch;
 pub use read_limits::ReadLimits;
+pub use reads::{record_reads, visited_rows};
 pub use repetition::repeats_too_much;
 pub use restore::{RestoreChange, RestorePlan, RestoreStep, StoredChunk};
 pub use service_delta::{Positions, ServiceDelta};
@@ -83,7 +86,7 @@ pub use standby::Standby;
 pub use store::{Reader, Retired, Store};
 pub use tables::INITIAL_TOKEN_DESCRIPTION;
 pub use tables::Imported;
-pub use view::{HistoryError, RowSet, RowSource, StoredRow, View};
+pub use view::{HistoryError, NameList, RowSet, RowSource, Seek, StoredRow, View};
 pub use watch::{Watch, Watches};
 pub use weight::{escaped_len, weight};
 pub use write_set::{

@@ -16,14 +16,15 @@ use crate::tables::Draft;
 
 impl View {
     /// Tries a transaction and discards its changes. A result only counts if it is visible, so that
-    /// the error reveals nothing about hidden rows. [`Self::check_trees`] bounds those.
+    /// the error reveals nothing about hidden rows. [`Self::check_trees`] bounds those. `is_visible`
+    /// also gets the position of the operation.
     ///
     /// # Errors
     /// Names the operation with which the results repeat too much.
     pub fn check_repetition(
         &self,
         operations: impl Iterator<Item = TxnOp>,
-        is_visible: impl Fn(&TxnResult) -> bool,
+        is_visible: impl Fn(usize, &TxnResult) -> bool,
     ) -> Result<(), TxnError> {
         let mut draft = Draft::trial(&self.tables);
         // The results are kept, so that no address is used twice.
@@ -33,7 +34,7 @@ impl View {
             for result in
                 apply_operation(&mut draft, self.index() + 1, operation).unwrap_or_default()
             {
-                if !is_visible(&result) {
+                if !is_visible(op_index, &result) {
                     continue;
                 }
                 let bytes = TXN_RESULT_BYTES + size(&result);

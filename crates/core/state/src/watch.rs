@@ -106,6 +106,53 @@ impl Watches {
     }
 }
 
+impl FromIterator<Arc<Watch>> for Watches {
+    fn from_iter<I: IntoIterator<Item = Arc<Watch>>>(watches: I) -> Self {
+        Self(watches.into_iter().collect())
+    }
+}
+
+/// Number of groups of [`HashedWatches`], and of watches in each group.
+const HASHED_FANOUT: usize = 32;
+
+type WatchGroup = Arc<[Arc<Watch>; HASHED_FANOUT]>;
+
+/// Watches by the hash of a key, for keys that a tree does not have. The tree's own watch for such
+/// a key covers all its neighbors: for a missing wildcard intention, these are all intentions.
+///
+/// The watches are created with the first change. A change copies one group.
+#[derive(Clone, Default)]
+pub(crate) struct HashedWatches(Option<Arc<[WatchGroup; HASHED_FANOUT]>>);
+
+impl HashedWatches {
+    fn position(key: &[u8]) -> (usize, usize) {
+        let hash = crc32fast::hash(key) as usize;
+        (hash / HASHED_FANOUT % HASHED_FANOUT, hash % HASHED_FANOUT)
+    }
+
+    /// Returns the watch of a key; `None` before the first change.
+    pub(crate) fn watch(&self, key: &[u8]) -> Option<Arc<Watch>> {
+        let (group, at) = Self::position(key);
+        Some(Arc::clone(&self.0.as_ref()?[group][at]))
+    }
+
+    /// Triggers the watch of a key.
+    pub(crate) fn touch(&mut self, key: &[u8], changes: &mut Changes) {
+        let new_group = |_| Arc::new(std::array::from_fn(|_| Arc::default()));
+        let groups = self.0.get_or_insert_with(|| Arc::new(std::array::from_fn(new_group)));
+        let (group, at) = Self::position(key);
+        let group = Arc::make_mut(&mut Arc::make_mut(groups)[group]);
+        changes.touch_taken(Some(std::mem::take(&mut group[at])));
+    }
+
+    /// Triggers all watches, for tables that are about to be replaced completely.
+    pub(crate) fn touch_all(&self, changes: &mut Changes) {
+        for watch in self.0.iter().flat_map(|groups| groups.iter()).flat_map(|it| it.iter()) {
+            changes.touch_taken(Some(Arc::clone(watch)));
+        }
+    }
+}
+
 /// Tree nodes changed since the last publication.
 ///
 /// Old nodes that had no watch yet share `late`: a reader that registers on an outdated view is

@@ -173,6 +173,7 @@ impl Call<'_> {
             view: None,
             survives_outage: !self.query.has("cached"),
             needs_only_node: false,
+            awaits_index: false,
         })
     }
 

@@ -169,9 +169,11 @@ impl Server {
             Ok(outcome) => {
                 let mut finished = endpoint::finish_write(outcome);
                 if let Ok(Response::Txn(reply)) = &mut finished {
-                    match &caller {
-                        Some(caller) => rows::retain_visible_results(caller, reply),
-                        None => reply.results.clear(),
+                    match (&caller, write) {
+                        (Some(caller), Write::Txn(operations)) => {
+                            rows::retain_visible_results(caller, operations, reply)
+                        }
+                        _ => reply.results.clear(),
                     }
                     if state::repeats_too_much(&reply.results) {
                         finished = Err(RequestError::failed(

@@ -243,3 +243,92 @@ fn no_route_reveals_a_peer_or_its_services() {
         assert_eq!((rows(&token), rows(super::MANAGEMENT)), (0, 1), "{target}");
     }
 }
+
+#[test]
+fn a_transaction_only_returns_the_instances_of_visible_nodes() {
+    let agent = Guarded::start();
+    for node in ["shown", "hidden"] {
+        let service = json!({"Service": "web", "Address": node});
+        agent.manage(
+            "PUT",
+            "catalog/register",
+            &json!({"Node": node, "Address": "a", "Service": service}),
+        );
+    }
+    let token = agent.token(
+        r#"service "web" { policy = "write" } node "shown" { policy = "read" } key "k" { policy = "write" }"#,
+    );
+    let operation = |verb, node, id, address| {
+        let service = json!({"ID": id, "Service": "web", "Address": address});
+        json!({"Service": {"Verb": verb, "Node": node, "Service": service}})
+    };
+    let addresses = |operations: Value| {
+        let response = agent.call("PUT", "txn", &token, &operations);
+        assert_eq!(response.status, 200, "{}", response.text());
+        let results = response.json()["Results"].as_array().cloned().unwrap_or_default();
+        Vec::from_iter(
+            results.iter().filter_map(|it| Some(it["Service"]["Address"].as_str()?.to_owned())),
+        )
+    };
+    let [hidden, shown] = ["hidden", "shown"].map(|node| operation("get", node, "web", ""));
+    assert_eq!(addresses(json!([hidden, shown])), ["shown"]);
+    let key = json!({"KV": {"Verb": "set", "Key": "k"}});
+    let (own, gone) =
+        (operation("set", "hidden", "own", "own"), operation("delete", "hidden", "own", ""));
+    assert_eq!(addresses(json!([key, own, gone, hidden, shown])), ["own", "shown"]);
+}
+
+#[test]
+fn no_header_spells_out_a_hidden_key() {
+    let agent = Guarded::start();
+    let token = agent.token(
+        r#"key_prefix "app/" { policy = "read" } key_prefix "app/secret/" { policy = "deny" }"#,
+    );
+    for key in ["app/shown", "app/secret/alpha", "other"] {
+        agent.manage("PUT", &format!("kv/{key}"), &json!(1));
+    }
+    let headers = |response: tests::http::Response| {
+        let names = ["X-Consul-Index", "X-Consul-Results-Filtered-By-ACLs"];
+        (response.status, names.map(|name| response.header(name).map(str::to_owned)))
+    };
+    let get = |target: String| headers(agent.call("GET", &target, &token, &Value::Null));
+    for form in ["recurse", "keys", "keys&separator=/", "recurse&limit=1", "recurse&locked"] {
+        let [right, wrong] = ["a", "b"].map(|guess| get(format!("kv/app/secret/{guess}?{form}")));
+        assert_eq!(right, wrong, "{form}");
+    }
+    let [right, wrong] = ["a", "b"].map(|guess| {
+        let tree = json!([{"KV": {"Verb": "get-tree", "Key": format!("app/secret/{guess}")}}]);
+        headers(agent.call("PUT", "txn", &token, &tree))
+    });
+    assert_eq!(right, wrong);
+}
+
+#[test]
+fn a_token_follows_a_folder_with_hidden_keys() {
+    let agent = Guarded::start();
+    let token = agent.token(
+        r#"key_prefix "app/" { policy = "read" } key_prefix "app/secret/" { policy = "deny" }"#,
+    );
+    for key in ["app/first", "app/secret/alpha"] {
+        agent.manage("PUT", &format!("kv/{key}"), &json!(1));
+    }
+    let read = |index: &str| {
+        let target = format!("kv/app/?keys&wait=30s&index={index}");
+        let response = agent.call("GET", &target, &token, &Value::Null);
+        assert_eq!(response.header("X-Consul-Results-Filtered-By-ACLs"), Some("true"));
+        (response.header("X-Consul-Index").expect("an index").to_owned(), response.json())
+    };
+    let (mut index, _) = read("0");
+    for (method, key, keys) in [
+        ("PUT", "app/second", json!(["app/first", "app/second"])),
+        ("DELETE", "app/first", json!(["app/second"])),
+    ] {
+        let next = std::thread::scope(|scope| {
+            let waiting = scope.spawn(|| read(&index));
+            agent.manage(method, &format!("kv/{key}"), &Value::Null);
+            waiting.join().expect("a response")
+        });
+        assert!(next.0 != index && next.1 == keys, "{next:?}");
+        index = next.0;
+    }
+}

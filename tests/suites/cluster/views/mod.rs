@@ -141,9 +141,14 @@ fn comparable(response: &Response) -> String {
 fn follow(datacenter: &Datacenter, client: &Agent, path: &str, token: &str) -> Response {
     eventually(path, LIMIT, || {
         let expected = get(&datacenter.servers[0], path, token)?;
-        let earlier = expected.index().max(2) - 1;
+        // A cached result keeps its index while other writes leave it unchanged.
+        let is_cached = path.contains("&cached");
+        let earlier = if is_cached { 1 } else { expected.index().max(2) - 1 };
         let response = get(client, &format!("{path}&index={earlier}&wait=5s"), token)?;
-        let (found, expected) = (comparable(&response), comparable(&expected));
+        let [found, expected] = [&response, &expected].map(|it| {
+            let index = format!("x-consul-index: {}", it.index());
+            comparable(it).replace(&index, if is_cached { "" } else { &index })
+        });
         (found == expected).then_some(response).ok_or(format!("{found}\ninstead of\n{expected}"))
     })
 }

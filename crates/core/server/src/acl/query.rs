@@ -230,14 +230,8 @@ fn tokens<'a>(
         rules: String::new(),
         ..visible_token(view, caller, token)
     };
-    // The table is sorted by the accessor ID in lower case.
-    let after = page.after.to_ascii_lowercase();
-    let is_earlier = move |token: &&Arc<AclToken>| {
-        let id = token.accessor_id.bytes().map(|byte| byte.to_ascii_lowercase());
-        !after.is_empty() && id.le(after.bytes())
-    };
     let limit = page.limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
-    let rows = view.acl_tokens().skip_while(is_earlier).filter(wanted).take(limit);
+    let rows = view.acl_tokens_after(&page.after).filter(wanted).take(limit);
     Ok(rows.map(move |token| show(&listed(token))))
 }
 

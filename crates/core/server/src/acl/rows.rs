@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use acl::Level::{Read, Write};
 use acl::Resource::{Key, Node, Service, Session};
-use model::{HealthCheck, TxnResponse, TxnResult};
+use model::{HealthCheck, NodeName, ObjectVerb, TxnOp, TxnRead, TxnResponse, TxnResult};
 
 use super::guard::Caller;
 use crate::request::{Query, Rows};
@@ -64,6 +64,8 @@ fn remove_hidden(caller: &Caller, query: &Query, response: &mut Rows) {
         }
     }
     match response {
+        Rows::Kv(_) if matches!(query, Query::KvList { prefix, .. } if caller.allows_prefix(Key, prefix, Read)) =>
+            {}
         Rows::Kv(rows) => rows.retain(|entry| caller.allows(Key, &entry.key, Read)),
         // Filtered before the keys are cut at the separator.
         Rows::Keys(_) => {}
@@ -106,7 +108,10 @@ fn remove_hidden(caller: &Caller, query: &Query, response: &mut Rows) {
         Rows::Sessions(rows) => {
             rows.retain(|session| caller.allows(Session, &*session.node, Read));
         }
-        Rows::Txn(response) => retain_visible_results(caller, response),
+        Rows::Txn(response) => {
+            let reads = if let Query::Txn { operations } = query { &operations[..] } else { &[] };
+            retain_results(caller, reads.iter().filter_map(instance_read), response);
+        }
         Rows::Coordinates(rows) => rows.retain(|row| caller.allows(Node, &*row.node, Read)),
         Rows::Execution(found) if !found.peer_name.is_empty() => {
             if !can_read_imports(caller) {
@@ -148,17 +153,68 @@ fn remove_hidden_imports(caller: &Caller, response: &mut Rows) {
     }
 }
 
-/// Removes transaction results that the caller cannot read.
-pub fn retain_visible_results(caller: &Caller, response: &mut TxnResponse) {
-    response.results.retain(|result| can_read_result(caller, result));
+/// Removes the results of a transaction that the caller cannot read.
+pub fn retain_visible_results(caller: &Caller, operations: &[TxnOp], response: &mut TxnResponse) {
+    retain_results(caller, operations.iter().filter_map(instance_access), response);
+}
+
+/// Way in which an operation of a transaction gets an instance as its result. The result does not
+/// name its node.
+#[derive(Clone, Copy)]
+pub(crate) enum InstanceAccess<'a> {
+    /// It reads an instance on this node.
+    Read(&'a NodeName),
+    /// It writes the instance, so the result only repeats the request.
+    Written,
+}
+
+fn instance_read(read: &TxnRead) -> Option<InstanceAccess<'_>> {
+    if let TxnRead::Service { node, .. } = read { Some(InstanceAccess::Read(node)) } else { None }
+}
+
+/// Returns how an operation gets an instance; `None` if its results are of other kinds.
+pub(crate) fn instance_access(operation: &TxnOp) -> Option<InstanceAccess<'_>> {
+    match operation {
+        TxnOp::Read(read) => instance_read(read),
+        TxnOp::Service { verb: ObjectVerb::Set | ObjectVerb::Cas, .. } => {
+            Some(InstanceAccess::Written)
+        }
+        TxnOp::Service { verb: ObjectVerb::Delete | ObjectVerb::DeleteCas, .. }
+        | TxnOp::Kv(_)
+        | TxnOp::Node { .. }
+        | TxnOp::Check { .. } => None,
+    }
+}
+
+/// `instances` has one element for each instance among the results: an operation either returns
+/// its instance, or the transaction fails and has no results.
+fn retain_results<'a>(
+    caller: &Caller,
+    mut instances: impl Iterator<Item = InstanceAccess<'a>>,
+    response: &mut TxnResponse,
+) {
+    response.results.retain(|result| {
+        let access = if matches!(result, TxnResult::Service(_)) { instances.next() } else { None };
+        can_read_result(caller, access, result)
+    });
 }
 
 /// Returns whether the caller can read a result of a transaction.
-pub(crate) fn can_read_result(caller: &Caller, result: &TxnResult) -> bool {
-    match result {
-        TxnResult::Kv(entry) => caller.allows(Key, &entry.key, Read),
-        TxnResult::Node(node) => caller.allows(Node, &*node.node, Read),
-        TxnResult::Service(service) => caller.allows(Service, &*service.service, Read),
-        TxnResult::Check(check) => can_read_check(caller, check),
+pub(crate) fn can_read_result(
+    caller: &Caller,
+    access: Option<InstanceAccess<'_>>,
+    result: &TxnResult,
+) -> bool {
+    match (result, access) {
+        (TxnResult::Kv(entry), _) => caller.allows(Key, &entry.key, Read),
+        (TxnResult::Node(node), _) => can_read(caller, &node.node, ""),
+        (TxnResult::Service(it), Some(InstanceAccess::Read(node))) => {
+            can_read(caller, node, &it.service)
+        }
+        (TxnResult::Service(it), Some(InstanceAccess::Written)) => {
+            caller.allows(Service, &*it.service, Read)
+        }
+        (TxnResult::Service(_), None) => false,
+        (TxnResult::Check(check), _) => can_read_check(caller, check),
     }
 }

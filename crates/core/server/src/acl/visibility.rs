@@ -3,18 +3,82 @@
 //!
 //! Otherwise, a filter could probe the values of hidden rows: through the time that it takes,
 //! through the size of a page, or through the header that reports hidden rows.
+//!
+//! The same applies to the name or prefix in a request. If the index or that header showed whether
+//! `secret/a` matches a hidden key, a caller could spell each name, letter by letter. For a subject
+//! that the caller cannot read, both therefore depend on its rules and on visible rows alone. A
+//! prefix that is partly visible is the start of a name in the caller's own rules, so the header can
+//! be exact for it.
 
 use std::sync::Arc;
 
 use acl::Level::Read;
-use acl::Resource::{Key, Node, Service};
-use model::{EntryKind, HealthCheck};
-use state::{Instance, View};
+use acl::Resource::{self, Key, Node, Service};
+use model::{EntryKind, HealthCheck, TxnRead};
+use state::{Branch, Instance, NameList, Source, Table, View};
 
 use super::guard::Caller;
 use super::mesh::{can_read_entry, can_read_intention};
 use super::rows::{can_read, can_read_check, can_read_imports};
 use crate::request::{EntryScope, MeshQuery, Query, Rows, UiQuery};
+
+/// Returns whether the caller can read all, some or none of the names with a prefix.
+pub(crate) fn branch(caller: &Caller, resource: Resource, prefix: &[u8]) -> Branch {
+    if caller.allows_prefix(resource, prefix, Read) {
+        Branch::All
+    } else if caller.allows_some_below(resource, [prefix], Read) {
+        Branch::Enter
+    } else {
+        Branch::Skip
+    }
+}
+
+/// Returns the tables that stand in for a source whose name the caller cannot read, or for a prefix
+/// that it cannot read completely. Their index and their changes say nothing about that name.
+pub(crate) fn stand_in(caller: &Caller, source: Source<'_>) -> Option<Source<'static>> {
+    use Table::{Checks, ConfigEntries, ImportedServices, Kv, Nodes, Services};
+    let (is_visible, tables): (bool, &[Table]) = match source {
+        Source::Key(key) => (caller.allows(Key, key, Read), &[Kv]),
+        Source::Prefix(prefix) => (caller.allows_prefix(Key, prefix, Read), &[Kv]),
+        Source::Service(name) | Source::Mesh(name) | Source::Gateway(name) => {
+            (caller.allows(Service, &**name, Read), &[Nodes, Services, Checks, ConfigEntries])
+        }
+        Source::Node(name) => (caller.allows(Node, &**name, Read), &[Nodes, Services]),
+        Source::Imported(..) => (can_read_imports(caller), &[ImportedServices]),
+        // Their permissions do not follow from a name in the source.
+        Source::Tables(_)
+        | Source::Ingress(_)
+        | Source::GatewayStatus(_)
+        | Source::Session(_)
+        | Source::NodeSessions(_) => return None,
+    };
+    (!is_visible).then_some(Source::Tables(tables))
+}
+
+/// Returns the index of a source for a caller.
+pub(crate) fn index_of(view: &View, caller: &Caller, source: Source<'_>) -> u64 {
+    match (stand_in(caller, source), source) {
+        (None, _) => view.index_of(source),
+        (Some(_), Source::Prefix(prefix)) => view.index_of_keys(
+            prefix,
+            |keys| branch(caller, Key, keys),
+            |key| caller.allows(Key, key, Read),
+        ),
+        (Some(tables), _) => view.index_of(tables),
+    }
+}
+
+/// Returns whether the caller sees no row of a key, prefix, service or session. Its index then also
+/// grows with unrelated writes.
+pub(crate) fn is_absent(view: &View, caller: &Caller, source: Source<'_>) -> bool {
+    match (stand_in(caller, source), source) {
+        (None, _) => view.is_absent(source),
+        (Some(_), Source::Prefix(prefix)) => !view
+            .seek_kv(prefix, &[], |keys| branch(caller, Key, keys))
+            .any(|entry| caller.allows(Key, &entry.key, Read)),
+        (Some(_), _) => true,
+    }
+}
 
 /// Returns the instances among which a query selects, including hidden ones.
 fn candidates<'a>(
@@ -33,7 +97,6 @@ fn candidates<'a>(
             Box::new(view.gateway_instances(EntryKind::IngressGateway, service))
         }
         Query::NodeServices { node } => Box::new(view.instances_on(node)),
-        Query::AllHealth { .. } => Box::new(view.instances()),
         _ => Box::new(std::iter::empty()),
     }
 }
@@ -43,20 +106,14 @@ pub(crate) fn can_read_instance(caller: &Caller, instance: &Instance) -> bool {
     can_read(caller, &instance.node.node, &instance.service.service)
 }
 
-/// Returns the visible instances among which a query selects.
+/// Returns the visible instances among which a query for one service or node selects.
 pub(crate) fn instances<'a>(
     view: &'a View,
     caller: &'a Caller,
     query: &'a Query,
 ) -> impl Iterator<Item = &'a Arc<Instance>> {
-    let can_read_destination = match query {
-        Query::MeshNodes { service, .. } | Query::MeshHealth { service, .. } => {
-            caller.allows(Service, &**service, Read)
-        }
-        _ => true,
-    };
-    candidates(view, query)
-        .filter(move |instance| can_read_destination && can_read_instance(caller, instance))
+    let all = (!hides_subject(caller, query)).then(|| candidates(view, query));
+    all.into_iter().flatten().filter(move |instance| can_read_instance(caller, instance))
 }
 
 /// Returns the node from which to measure distances. A hidden node counts as none, because the
@@ -67,57 +124,100 @@ pub(crate) fn origin<'a>(view: &View, caller: &Caller, near: &'a str) -> &'a str
     if is_visible || caller.is_unrestricted() { near } else { "" }
 }
 
+/// Returns the prefixes whose keys a query lists.
+fn prefixes(query: &Query) -> impl Iterator<Item = &model::Key> {
+    let (own, reads) = match query {
+        Query::KvList { prefix, .. }
+        | Query::KvKeys { prefix, .. }
+        | Query::KvLocked { prefix }
+        | Query::KvAt { key: prefix, is_recurse: true, .. } => (Some(prefix), &[][..]),
+        Query::Txn { operations } => (None, &operations[..]),
+        _ => (None, &[][..]),
+    };
+    let trees = reads.iter().filter_map(|read| match read {
+        TxnRead::KvTree { prefix } => Some(prefix),
+        _ => None,
+    });
+    own.into_iter().chain(trees)
+}
+
+/// Returns whether a prefix has keys that the caller cannot read.
+fn has_hidden_keys(view: &View, caller: &Caller, prefix: &model::Key) -> bool {
+    let hidden = |keys: &[u8]| match branch(caller, Key, keys) {
+        Branch::All => Branch::Skip,
+        Branch::Skip => Branch::First,
+        other => other,
+    };
+    view.seek_kv(prefix, &[], hidden).any(|entry| !caller.allows(Key, &entry.key, Read))
+}
+
+/// Returns whether the rules of the caller hide the service or node that a query names, or all
+/// possible keys under its prefix. Hidden rows are then reported whether they exist or not.
+pub(crate) fn hides_subject(caller: &Caller, query: &Query) -> bool {
+    match query {
+        Query::ServiceNodes { service, .. }
+        | Query::ServiceHealth { service, .. }
+        | Query::ServiceChecks { service, .. }
+        | Query::MeshNodes { service, .. }
+        | Query::MeshHealth { service, .. } => !caller.allows(Service, &**service, Read),
+        Query::NodeServices { node } | Query::NodeChecks { node } => {
+            !caller.allows(Node, &**node, Read)
+        }
+        Query::NodeSessions { node } => !caller.allows(Resource::Session, &**node, Read),
+        Query::Imported { .. } => !can_read_imports(caller),
+        _ => prefixes(query).any(|prefix| branch(caller, Key, prefix) == Branch::Skip),
+    }
+}
+
 /// Returns whether ACLs hide any of the rows among which a query selects. This depends only on
-/// their names. `None` for queries that do not select by values, for which the removed rows give
-/// the result.
+/// their names, and takes time for the names that the rules mention, not for all. `None` for
+/// queries that do not select by values, for which the removed rows give the result.
 pub(crate) fn hides_rows(
     view: &View,
     caller: &Caller,
     query: &Query,
     response: &Rows,
 ) -> Option<bool> {
+    use NameList as List;
+    if hides_subject(caller, query) || prefixes(query).any(|it| has_hidden_keys(view, caller, it)) {
+        return Some(true);
+    }
+    let hides = |resource, list| {
+        view.any_name(
+            list,
+            |prefix| caller.allows_prefix(resource, prefix.as_bytes(), Read),
+            |name| !caller.allows(resource, name, Read),
+        )
+    };
     let is_hidden = |instance: &Arc<Instance>| !can_read_instance(caller, instance);
     let is_hidden_check = |check: &Arc<HealthCheck>| !can_read_check(caller, check);
     Some(match (query, response) {
-        (
-            Query::KvKeys { prefix, .. }
-            | Query::KvLocked { prefix }
-            | Query::KvAt { key: prefix, is_recurse: true, .. },
-            _,
-        ) => view.kv_under(prefix).any(|entry| !caller.allows(Key, &entry.key, Read)),
-        (Query::Nodes { .. }, _) => {
-            view.nodes().any(|node| !caller.allows(Node, &*node.node, Read))
+        (Query::Nodes { .. }, _) => hides(Node, List::Nodes),
+        (Query::Services { .. }, _) => hides(Service, List::Services),
+        (Query::AllHealth { .. } | Query::Ui(UiQuery::Services), _) => {
+            hides(Node, List::NodesWithInstances) || hides(Service, List::Services)
         }
-        (Query::Services { .. }, _) => {
-            view.instances().any(|it| !caller.allows(Service, &*it.service.service, Read))
-        }
-        (Query::NodeServices { node }, _)
-            if view.node(node).is_some_and(|it| !can_read(caller, &it.node, "")) =>
-        {
-            true
-        }
-        (Query::MeshNodes { service, .. } | Query::MeshHealth { service, .. }, _)
-            if !caller.allows(Service, &**service, Read) =>
-        {
-            true
+        (Query::ServiceNodes { service, .. } | Query::ServiceHealth { service, .. }, _) => {
+            hides(Node, List::NodesOf(service))
         }
         (
-            Query::ServiceNodes { .. }
-            | Query::ServiceHealth { .. }
-            | Query::MeshNodes { .. }
+            Query::MeshNodes { .. }
             | Query::MeshHealth { .. }
             | Query::IngressHealth { .. }
-            | Query::NodeServices { .. }
-            | Query::AllHealth { .. },
+            | Query::NodeServices { .. },
             _,
         ) => candidates(view, query).any(is_hidden),
         (Query::NodeChecks { node }, _) => view.checks_on(node).any(is_hidden_check),
-        (Query::ServiceChecks { service, .. }, _) => view.checks_of(service).any(is_hidden_check),
-        (Query::ChecksInState { .. }, _) => view.checks().any(is_hidden_check),
-        (Query::NodesByAddress { .. } | Query::ServicesByAddress { .. }, _) => false,
-        (Query::Coordinates { .. }, _) => {
-            view.coordinates().any(|row| !caller.allows(Node, &*row.node, Read))
+        (Query::ServiceChecks { service, .. }, _) => hides(Node, List::NodesWithChecksOf(service)),
+        (Query::ChecksInState { .. }, _) => {
+            hides(Node, List::NodesWithChecks) || hides(Service, List::ServicesWithChecks)
         }
+        (Query::Sessions, _) => hides(Resource::Session, List::NodesWithSessions),
+        (
+            Query::NodesByAddress { .. } | Query::ServicesByAddress { .. } | Query::Imported { .. },
+            _,
+        ) => false,
+        (Query::Coordinates { .. }, _) => hides(Node, List::NodesWithCoordinates),
         (
             Query::Mesh(MeshQuery::ConfigEntries {
                 kind: Some(kind),
@@ -126,16 +226,18 @@ pub(crate) fn hides_rows(
             _,
         ) => view.config_entries_of(*kind).any(|it| !can_read_entry(caller, *kind, &it.name)),
         (Query::Mesh(MeshQuery::Intentions), _) => {
-            view.intentions().any(|it| !can_read_intention(caller, &it))
+            !caller.allows_all(Resource::Intention, Read)
+                && view.intentions().any(|it| !can_read_intention(caller, &it))
         }
-        (Query::Ui(UiQuery::Services), _) => view.instances().any(is_hidden),
         (Query::Ui(UiQuery::Nodes), _) => {
-            view.nodes().any(|it| !can_read(caller, &it.node, ""))
-                || view.instances().any(is_hidden)
+            hides(Node, List::Nodes) || hides(Service, List::Services)
         }
-        (Query::Imported { .. }, _) => !can_read_imports(caller),
         (_, Rows::Execution(found)) if !found.peer_name.is_empty() => !can_read_imports(caller),
-        (_, Rows::Execution(found)) => view.instances_of(&found.service).any(is_hidden),
+        // A template takes the service from the name in the request.
+        (_, Rows::Execution(found)) => {
+            !caller.allows(Service, &found.service, Read)
+                || hides(Node, List::NodesOf(&found.service))
+        }
         _ => return None,
     })
 }

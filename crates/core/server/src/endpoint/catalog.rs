@@ -1,68 +1,17 @@
 //! `/v1/catalog`.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use filter::Filter;
 use model::{
     CheckId, Deregistration, HealthCheck, NodeName, NodeService, NodeServices, Registration,
-    ServiceId, ServiceInstance, ServiceName, TextMap,
+    ServiceId, ServiceInstance, TextMap,
 };
 use state::{Instance, View};
 
 use super::matching::{TagSelection, has_meta};
-use crate::acl::Caller;
-use crate::acl::mesh::can_read_service;
-use crate::acl::rows::can_read;
-use crate::filter_rows::{NodeRow, NodeServiceRow, ServiceInstanceRow};
-use crate::near::Near;
+use crate::filter_rows::{NodeServiceRow, ServiceInstanceRow};
 use crate::request::{RequestError, Rows};
-
-pub(super) fn nodes(
-    view: &View,
-    caller: &Caller,
-    meta: &TextMap,
-    near: &str,
-    filter: Option<&Filter>,
-) -> Rows {
-    let visible = view.nodes().filter(|node| can_read(caller, &node.node, ""));
-    let with_meta = visible.filter(|node| has_meta(node.meta.as_ref(), meta));
-    let wanted =
-        with_meta.filter(|node| filter.is_none_or(|filter| filter.matches(&NodeRow(node))));
-    let rows = wanted.map(Arc::clone).collect();
-    Rows::Nodes(Near::new(view, near).sort(rows, |node| &node.node))
-}
-
-/// Returns the names and tags of services. They need no permission for nodes, so a hidden node
-/// counts as one without any values.
-pub(super) fn services(
-    view: &View,
-    caller: &Caller,
-    meta: &TextMap,
-    filter: Option<&Filter>,
-) -> Rows {
-    let mut tags_by_name: BTreeMap<&ServiceName, BTreeSet<&String>> = BTreeMap::new();
-    let blank = Arc::default();
-    let wanted = |instance: &&Arc<Instance>| {
-        if meta.is_empty() && filter.is_none() {
-            return true;
-        }
-        let node = if can_read(caller, &instance.node.node, "") { &instance.node } else { &blank };
-        let row =
-            ServiceInstance { node: Arc::clone(node), service: Arc::clone(&instance.service) };
-        has_meta(node.meta.as_ref(), meta)
-            && filter.is_none_or(|filter| filter.matches(&ServiceInstanceRow(&row)))
-    };
-    for instance in
-        view.instances().filter(|it| can_read_service(caller, &it.service.service)).filter(wanted)
-    {
-        tags_by_name.entry(&instance.service.service).or_default().extend(&instance.service.tags);
-    }
-    let plain = |tags: BTreeSet<&String>| tags.into_iter().cloned().collect();
-    Rows::Services(
-        tags_by_name.into_iter().map(|(name, tags)| (name.to_string(), plain(tags))).collect(),
-    )
-}
 
 pub(super) fn flat(instance: &Arc<Instance>) -> ServiceInstance {
     ServiceInstance { node: Arc::clone(&instance.node), service: Arc::clone(&instance.service) }
@@ -73,6 +22,7 @@ pub(super) fn service_nodes<'a>(
     tags: &[String],
     meta: &TextMap,
     filter: Option<&Filter>,
+    limit: usize,
 ) -> Rows {
     let tags = TagSelection::all(tags);
     let wanted = |instance: &&Arc<Instance>| {
@@ -80,7 +30,7 @@ pub(super) fn service_nodes<'a>(
             && has_meta(instance.node.meta.as_ref(), meta)
             && filter.is_none_or(|filter| filter.matches(&ServiceInstanceRow(&flat(instance))))
     };
-    Rows::ServiceNodes(instances.filter(wanted).map(flat).collect())
+    Rows::ServiceNodes(instances.filter(wanted).take(limit).map(flat).collect())
 }
 
 fn node_with_services<'a>(
@@ -115,13 +65,13 @@ pub(super) fn node_dump(view: &View, name: &NodeName) -> Rows {
 }
 
 pub(super) fn nodes_by_address(view: &View, address: &str) -> Rows {
-    Rows::Nodes(view.nodes().filter(|node| node.address == address).map(Arc::clone).collect())
+    Rows::Nodes(view.nodes_at(address).map(Arc::clone).collect())
 }
 
 pub(super) fn services_by_address(view: &View, address: &str) -> Rows {
-    Rows::ServiceNodes(
-        view.instances().filter(|instance| instance.service.address == address).map(flat).collect(),
-    )
+    let mut found = Vec::from_iter(view.instances_at(address).map(flat));
+    found.sort_by_cached_key(|it| it.service.service.to_lowercase());
+    Rows::ServiceNodes(found)
 }
 
 /// Validates a registration and sets derived fields.

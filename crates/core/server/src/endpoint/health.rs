@@ -12,7 +12,6 @@ use state::{Instance, View};
 use super::matching::{TagSelection, has_meta};
 use crate::acl::Caller;
 use crate::acl::rows::can_read_check;
-use crate::acl::visibility::can_read_instance;
 use crate::cost::Repetition;
 use crate::filter_rows::{CheckRow, HealthRow};
 use crate::limits::{HEALTH_JSON, KEPT_ROWS_BYTES};
@@ -26,6 +25,7 @@ pub(super) struct InstanceSelection<'a> {
     passing: bool,
     meta: &'a TextMap,
     filter: Option<&'a Filter>,
+    limit: usize,
 }
 
 impl<'a> InstanceSelection<'a> {
@@ -35,7 +35,12 @@ impl<'a> InstanceSelection<'a> {
         meta: &'a TextMap,
         filter: Option<&'a Filter>,
     ) -> Self {
-        Self { tags: TagSelection::all(tags), passing, meta, filter }
+        Self { tags: TagSelection::all(tags), passing, meta, filter, limit: usize::MAX }
+    }
+
+    /// Limits the number of rows that [`rows`] returns.
+    pub(super) fn first(self, limit: usize) -> Self {
+        Self { limit, ..self }
     }
 
     pub(super) fn wants(&self, instance: &Instance) -> bool {
@@ -51,28 +56,21 @@ pub(super) fn rows<'a>(
     instances: impl Iterator<Item = &'a Arc<Instance>>,
     wanted: &InstanceSelection<'_>,
 ) -> Rows {
-    let rows = instances.filter(|instance| wanted.wants(instance)).map(|instance| instance.row());
-    Rows::Health(Arc::new(rows.collect()))
+    let rows = instances.filter(|instance| wanted.wants(instance)).take(wanted.limit);
+    Rows::Health(Arc::new(rows.map(|instance| instance.row()).collect()))
 }
 
-/// Returns the JSON, and whether ACLs removed any instance. It combines the cached JSON of the
-/// instances, so only changed instances are encoded.
+/// Returns the JSON of the selected instances. It combines their cached JSON, so only changed
+/// instances are encoded.
 pub(super) fn render<'a>(
     instances: impl Iterator<Item = &'a Arc<Instance>>,
-    caller: &Caller,
     wanted: &InstanceSelection<'_>,
     bytes_max: usize,
-) -> Result<(Bytes, bool), RequestError> {
-    let mut is_filtered = false;
-    let is_seen = |instance: &&Arc<Instance>| {
-        let is_seen = can_read_instance(caller, instance);
-        is_filtered |= !is_seen;
-        is_seen
-    };
+) -> Result<Bytes, RequestError> {
     let mut rows = Vec::new();
     let mut repetition = Repetition::default();
     let mut length = 0;
-    for instance in instances.filter(is_seen).filter(|it| wanted.wants(it)) {
+    for instance in instances.filter(|it| wanted.wants(it)) {
         let json = instance.json();
         // A cached row is not much larger than its instance.
         if matches!(json, Cow::Owned(_)) {
@@ -84,7 +82,7 @@ pub(super) fn render<'a>(
         rows.push((instance, (length <= KEPT_ROWS_BYTES).then_some(json)));
     }
     let rows = rows.into_iter().map(|(instance, json)| json.unwrap_or_else(|| instance.json()));
-    Ok((Output::collect(bytes_max, |json| join_json(json, rows, length))?, is_filtered))
+    Output::collect(bytes_max, |json| join_json(json, rows, length))
 }
 
 /// Selection and order of the checks.
@@ -93,6 +91,7 @@ pub(super) struct CheckSelection<'a> {
     pub(super) near: &'a str,
     pub(super) caller: &'a Caller,
     pub(super) filter: Option<&'a Filter>,
+    pub(super) limit: usize,
 }
 
 impl CheckSelection<'_> {
@@ -109,6 +108,7 @@ impl CheckSelection<'_> {
         let rows = checks
             .filter(|check| can_read_check(self.caller, check))
             .filter(wanted)
+            .take(self.limit)
             .map(Arc::clone)
             .collect();
         Rows::Checks(Near::new(view, self.near).sort(rows, |check| &check.node))
@@ -117,13 +117,6 @@ impl CheckSelection<'_> {
 
 fn on_node_with(view: &View, meta: &TextMap, check: &HealthCheck) -> bool {
     meta.is_empty() || view.node(&check.node).is_some_and(|node| has_meta(node.meta.as_ref(), meta))
-}
-
-pub(super) fn checks_in_state(view: &View, state: &str, selection: &CheckSelection<'_>) -> Rows {
-    if state == "any" {
-        return selection.collect(view, view.checks());
-    }
-    selection.collect(view, view.checks_in(state).filter(|check| check.status.as_str() == state))
 }
 
 /// Joins encoded rows into a JSON array.

@@ -65,10 +65,10 @@ pub(super) fn rows(
     let no_meta = &TextMap::new();
     Ok(match query {
         Query::ServiceNodes { service, tags, meta, .. } => {
-            catalog::service_nodes(plain(service), tags, meta, filter)
+            catalog::service_nodes(plain(service), tags, meta, filter, usize::MAX)
         }
         Query::MeshNodes { service, tags, meta, .. } => {
-            catalog::service_nodes(mesh(service), tags, meta, filter)
+            catalog::service_nodes(mesh(service), tags, meta, filter, usize::MAX)
         }
         Query::ServiceHealth { service, tags, passing, meta, .. } => health::rows(
             plain(service),

@@ -5,20 +5,51 @@ use std::time::Duration;
 
 use acl::{Level, Resource};
 use model::{Key, KvChange, KvEntry, KvPosition, KvVerb, TimedKvEntry, format_duration};
-use state::View;
+use state::{Branch, View};
 
+use super::page;
 use super::session::check_id;
 use super::write_context::WriteContext;
-use crate::acl::Caller;
+use crate::acl::{Caller, visibility};
 use crate::limits::{KEY_PAGE_BYTES, KEY_ROW_BYTES, KEY_TTL_MAX, KEY_TTL_MIN};
-use crate::request::{ErrorKind, Query, RequestError, Rows};
+use crate::request::{ErrorKind, Page, Query, RequestError, Rows};
 
 pub(super) fn get(view: &View, key: &Key) -> Rows {
     Rows::Kv(view.kv(key).map(Arc::clone).into_iter().collect())
 }
 
-pub(super) fn list(view: &View, prefix: &Key) -> Rows {
-    Rows::Kv(view.kv_under(prefix).map(Arc::clone).collect())
+/// Returns a page of the visible entries under a prefix.
+pub(super) fn list(view: &View, caller: &Caller, prefix: &Key, page: &Page) -> Rows {
+    let is_deeper = |key: &[u8]| cut_at(key, prefix.len(), page.depth).is_some();
+    let decide = |keys: &[u8]| match visibility::branch(caller, Resource::Key, keys) {
+        _ if is_deeper(keys) => Branch::Skip,
+        Branch::All if page.depth.is_some() => Branch::Enter,
+        branch => branch,
+    };
+    let all = view.seek_kv(prefix, page.after.as_bytes(), decide);
+    let visible = all.filter(can_read_under(caller, prefix));
+    Rows::Kv(visible.take(page::limit(page)).map(Arc::clone).collect())
+}
+
+/// Returns a test for the visibility of the entries under a prefix.
+fn can_read_under(caller: &Caller, prefix: &Key) -> impl Fn(&&Arc<KvEntry>) -> bool {
+    let sees_all = caller.allows_prefix(Resource::Key, prefix, Level::Read);
+    move |entry| sees_all || caller.allows(Resource::Key, &entry.key, Level::Read)
+}
+
+/// Truncates a key after the `depth`th slash below the prefix. Returns `None` if the key is not
+/// deeper.
+fn cut_at(key: &[u8], prefix: usize, depth: Option<u32>) -> Option<&[u8]> {
+    let below = key.get(prefix..)?;
+    let mut slashes = below.iter().enumerate().filter(|(_, byte)| **byte == b'/');
+    let (at, _) = slashes.nth(usize::try_from(depth?).ok()?.checked_sub(1)?)?;
+    Some(&key[..=prefix + at]).filter(|cut| cut.len() < key.len())
+}
+
+/// Returns the folder that stands for a key in a list, if any.
+fn folder<'k>(key: &'k [u8], prefix: usize, separator: &[u8], page: &Page) -> Option<&'k [u8]> {
+    let cut = find(&key[prefix..], separator).map(|at| &key[..prefix + at + separator.len()]);
+    cut_at(cut.unwrap_or(key), prefix, page.depth).or(cut)
 }
 
 pub(super) fn locked(view: &View, prefix: &Key) -> Rows {
@@ -27,20 +58,36 @@ pub(super) fn locked(view: &View, prefix: &Key) -> Rows {
     Rows::Kv(entries)
 }
 
-/// Returns the visible keys under a prefix. Each key is truncated after the first separator that
-/// follows the prefix, and duplicates are removed.
-pub(super) fn keys(view: &View, caller: &Caller, prefix: &Key, separator: &[u8]) -> Rows {
+/// Returns a page of the visible keys under a prefix. Each key is truncated after the first
+/// separator that follows the prefix, and duplicates are removed. One key of each folder is visited.
+pub(super) fn keys(
+    view: &View,
+    caller: &Caller,
+    prefix: &Key,
+    separator: &[u8],
+    page: &Page,
+) -> Rows {
+    let has_folders = !separator.is_empty() || page.depth.is_some();
+    let sees_all = caller.allows_prefix(Resource::Key, prefix, Level::Read);
+    let decide = |keys: &[u8]| match if sees_all {
+        Branch::All
+    } else {
+        visibility::branch(caller, Resource::Key, keys)
+    } {
+        Branch::All if folder(keys, prefix.len(), separator, page).is_some() => Branch::First,
+        Branch::All if has_folders => Branch::Enter,
+        branch => branch,
+    };
+    let after = page.after.as_bytes();
     let mut keys: Vec<Key> = Vec::new();
-    for entry in
-        view.kv_under(prefix).filter(|entry| caller.allows(Resource::Key, &entry.key, Level::Read))
-    {
-        let key = &entry.key;
-        let cut = find(&key[prefix.len()..], separator)
-            .map(|at| &key[..prefix.len() + at + separator.len()]);
-        match cut {
-            Some(cut) if keys.last().is_some_and(|last| **last == *cut) => {}
+    for entry in view.seek_kv(prefix, after, decide).filter(can_read_under(caller, prefix)) {
+        if keys.len() == page::limit(page) {
+            break;
+        }
+        match folder(&entry.key, prefix.len(), separator, page) {
+            Some(cut) if cut <= keys.last().map_or(after, |last| last.as_bytes()) => {}
             Some(cut) => keys.push(Key::new(cut)),
-            None => keys.push(key.clone()),
+            None => keys.push(entry.key.clone()),
         }
     }
     Rows::Keys(keys)

@@ -14,7 +14,7 @@ use super::matching::has_meta;
 use super::{catalog, is_sorted_by_distance};
 use crate::acl::Caller;
 use crate::acl::rows::{can_read, can_read_check, can_read_imports};
-use crate::acl::visibility::can_read_instance;
+use crate::acl::visibility::{can_read_instance, hides_subject};
 use crate::filter_rows::{CheckRow, NodeRow, ServiceInstanceRow};
 use crate::mesh::workers;
 use crate::request::{Form, Query, RequestError, failure};
@@ -76,8 +76,8 @@ impl<'a> Listing<'a> {
             RowSource::Imported(..) | RowSource::ImportedMesh(..) => {
                 can_read_imports(caller).then_some(true)?
             }
-            RowSource::Mesh(name) if !caller.allows(Service, name, Read) => return None,
             RowSource::Prefix(prefix) => caller.allows_prefix(Key, prefix, Read),
+            _ if hides_subject(caller, query) => return None,
             _ => caller.allows_all(Node, Read) && caller.allows_all(Service, Read),
         };
         let caller = if sees_all { Caller::everything() } else { caller.clone() };
@@ -96,6 +96,11 @@ impl<'a> Listing<'a> {
             _ => InstanceSelection::new(&[], false, &NO_META, None),
         };
         Some(Self { source, caller, query, filter, form, instances })
+    }
+
+    /// Returns whether hidden rows are reported even if there are none.
+    pub(crate) fn may_hide_rows(&self) -> bool {
+        hides_subject(&self.caller, self.query)
     }
 
     /// Returns whether the caller can read a row.

@@ -9,6 +9,7 @@ mod imported;
 mod kv;
 mod kv_history;
 pub(crate) mod listing;
+mod lists;
 mod matching;
 mod page;
 mod prepared_query;
@@ -233,27 +234,36 @@ pub fn evaluate(
     filter: Option<&Filter>,
     datacenter: &str,
 ) -> Result<Rows, RequestError> {
-    Ok(evaluate_visible(view, caller, query, filter, datacenter)?.0)
+    Ok(evaluate_visible(view, caller, query, filter, &Page::default(), datacenter)?.0)
 }
 
-/// Like [`evaluate`], and returns whether ACLs removed any row.
+/// Like [`evaluate`] for a page, and returns whether ACLs removed any row.
 fn evaluate_visible(
     view: &View,
     caller: &Caller,
     query: &Query,
     filter: Option<&Filter>,
+    page: &Page,
     datacenter: &str,
 ) -> Result<(Rows, bool), RequestError> {
     acl::table::check_query(caller, query)?;
-    let mut response = rows(view, caller, query, filter, datacenter)?;
-    if caller.is_unrestricted() {
-        return Ok((response, false));
-    }
-    let has_removed = acl::rows::retain_visible(caller, query, &mut response);
-    let is_filtered = visibility::hides_rows(view, caller, query, &response).unwrap_or(has_removed);
-    Ok((response, is_filtered))
+    let paged = match query {
+        Query::KvList { prefix, .. } => Some(kv::list(view, caller, prefix, page)),
+        Query::KvKeys { prefix, separator } => {
+            Some(kv::keys(view, caller, prefix, separator, page))
+        }
+        _ => lists::PageReader { view, caller, filter, page }.rows(query),
+    };
+    let needs_cut = paged.is_none() && !page.is_whole();
+    let mut response = paged.map_or_else(|| rows(view, caller, query, filter, datacenter), Ok)?;
+    let is_filtered = !caller.is_unrestricted() && {
+        let has_removed = acl::rows::retain_visible(caller, query, &mut response);
+        visibility::hides_rows(view, caller, query, &response).unwrap_or(has_removed)
+    };
+    Ok((if needs_cut { page::cut(response, page) } else { response }, is_filtered))
 }
 
+/// Returns the complete result of a query that cannot start at a cursor.
 fn rows(
     view: &View,
     caller: &Caller,
@@ -265,22 +275,26 @@ fn rows(
     let instances = |near| sorted(view, origin(near), visibility::instances(view, caller, query));
     Ok(match query {
         Query::KvGet { key, .. } => kv::get(view, key),
-        Query::KvList { prefix, .. } => kv::list(view, prefix),
-        Query::KvKeys { prefix, separator } => kv::keys(view, caller, prefix, separator),
+        Query::KvList { .. }
+        | Query::KvKeys { .. }
+        | Query::Nodes { .. }
+        | Query::Services { .. }
+        | Query::ServiceNodes { .. }
+        | Query::ServiceHealth { .. }
+        | Query::AllHealth { .. }
+        | Query::ServiceChecks { .. }
+        | Query::ChecksInState { .. }
+        | Query::Sessions => return Err(RequestError::failed("this list is read by pages")),
         Query::KvLocked { prefix } => kv::locked(view, prefix),
         Query::KvHistory { key } => kv_history::versions(view, key)?,
         Query::KvAt { key, index, is_recurse, .. } => {
             kv_history::at(view, caller, key, *index, *is_recurse)?
         }
-        Query::Nodes { meta, near } => catalog::nodes(view, caller, meta, origin(near), filter),
-        Query::Services { meta } => catalog::services(view, caller, meta, filter),
-        Query::ServiceNodes { tags, meta, near, .. }
-        | Query::MeshNodes { tags, meta, near, .. } => {
-            catalog::service_nodes(instances(near), tags, meta, filter)
+        Query::MeshNodes { tags, meta, near, .. } => {
+            catalog::service_nodes(instances(near), tags, meta, filter, usize::MAX)
         }
         Query::NodeServices { node } => catalog::node_services(view, node, instances(""), filter),
-        Query::ServiceHealth { tags, passing, meta, near, .. }
-        | Query::IngressHealth { tags, passing, meta, near, .. } => health::rows(
+        Query::IngressHealth { tags, passing, meta, near, .. } => health::rows(
             instances(near),
             &health::InstanceSelection::new(tags, *passing, meta, filter),
         ),
@@ -288,32 +302,22 @@ fn rows(
             instances(near).filter(|instance| mesh::workers::is_listed(instance, filter)),
             &health::InstanceSelection::new(tags, *passing, meta, filter),
         ),
-        Query::NodeChecks { node } => {
-            health::CheckSelection { meta: &TextMap::new(), near: "", filter, caller }
-                .collect(view, view.checks_on(node))
+        Query::NodeChecks { node } => health::CheckSelection {
+            meta: &TextMap::new(),
+            near: "",
+            filter,
+            caller,
+            limit: usize::MAX,
         }
-        Query::ServiceChecks { service, meta, near } => {
-            health::CheckSelection { meta, near: origin(near), filter, caller }
-                .collect(view, view.checks_of(service))
-        }
-        Query::ChecksInState { state, meta, near } => health::checks_in_state(
-            view,
-            state,
-            &health::CheckSelection { meta, near: origin(near), filter, caller },
-        ),
+        .collect(view, view.checks_on(node)),
         Query::NodeDump { node } => catalog::node_dump(view, node),
         Query::NodesByAddress { address } => catalog::nodes_by_address(view, address),
         Query::ServicesByAddress { address } => catalog::services_by_address(view, address),
         Query::Session { id } => session::one(view, id),
-        Query::Sessions => session::all(view),
         Query::NodeSessions { node } => session::on_node(view, node),
         Query::KvSince { prefix, since, from } => {
             kv::changes(view, caller, prefix, *since, from.as_ref())
         }
-        Query::AllHealth { tags, passing, meta } => health::rows(
-            instances(""),
-            &health::InstanceSelection::new(tags, *passing, meta, filter),
-        ),
         Query::Txn { operations } => match acl::check::txn_reads(caller, operations) {
             refused if refused.errors.is_empty() => txn::read_txn(view, caller, operations),
             refused => Rows::Txn(refused),
@@ -360,10 +364,8 @@ pub fn evaluate_page(
     page: &Page,
     datacenter: &str,
 ) -> Result<(Rows, bool), RequestError> {
-    let (mut response, is_filtered) = evaluate_visible(view, caller, query, filter, datacenter)?;
-    if !page.is_whole() {
-        response = page::cut(response, query, page);
-    }
+    let (mut response, is_filtered) =
+        evaluate_visible(view, caller, query, filter, page, datacenter)?;
     Repetition::check(&response)?;
     if page.merges_config {
         mesh::merge::rows(view, caller, &mut response)?;
@@ -419,23 +421,25 @@ pub(crate) fn render(
         )?),
         _ => document(view, caller, query, filter, datacenter, max)?,
     };
+    let is_filtered = || {
+        !caller.is_unrestricted()
+            && visibility::hides_rows(view, caller, query, &Rows::Document(None)) == Some(true)
+    };
     match document {
         Some(Document::Encoded(json)) => {
-            let is_filtered = !caller.is_unrestricted()
-                && visibility::hides_rows(view, caller, query, &Rows::Document(None)) == Some(true);
-            return Ok(QueryResult { is_filtered, ..QueryResult::json(true, json) });
+            return Ok(QueryResult { is_filtered: is_filtered(), ..QueryResult::json(true, json) });
         }
         Some(Document::Value(value)) => return encode(&Rows::Document(value), query, max),
         None => {}
     }
-    if let Query::ServiceHealth { service, tags, passing, meta, near } = query
+    if let Query::ServiceHealth { tags, passing, meta, near, .. } = query
         && *page == Page::default()
     {
         let wanted = health::InstanceSelection::new(tags, *passing, meta, filter);
-        let instances =
-            sorted(view, visibility::origin(view, caller, near), view.instances_of(service));
-        let (json, is_filtered) = health::render(instances, caller, &wanted, max)?;
-        return Ok(QueryResult { is_filtered, ..QueryResult::json(true, json) });
+        let origin = visibility::origin(view, caller, near);
+        let instances = sorted(view, origin, visibility::instances(view, caller, query));
+        let json = health::render(instances, &wanted, max)?;
+        return Ok(QueryResult { is_filtered: is_filtered(), ..QueryResult::json(true, json) });
     }
     let (response, is_filtered) = evaluate_page(view, caller, query, filter, page, datacenter)?;
     Ok(QueryResult {

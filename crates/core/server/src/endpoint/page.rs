@@ -1,119 +1,90 @@
-//! Pagination of lists with `limit` and `after`, and the depth of key lists.
+//! Pagination of lists with `limit` and `after`.
 //!
 //! A cursor is the name of the last received row and not an offset, so rows that are added or
-//! removed between two requests do not shift the page. Paginated rows are sorted by name.
+//! removed between two requests do not shift the page. Pages have the order of the state's trees,
+//! so most lists start at the cursor and stop at the limit. [`cut`] sorts the other ones.
 
 use std::sync::Arc;
 
-use model::{HealthCheck, Key, NodeService};
+use model::{HealthCheck, Node, NodeService};
 
-use crate::request::{Page, Query, Rows};
+use crate::limits::CURSOR_SLASHES_MAX;
+use crate::request::{Page, Rows};
 
-const SEPARATOR: u8 = b'/';
+/// Returns the maximum number of rows of a page.
+pub(super) fn limit(page: &Page) -> usize {
+    page.limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX)
+}
 
-/// Returns a page of a result. Results that are not lists are returned unchanged.
-pub(super) fn cut(response: Rows, query: &Query, page: &Page) -> Rows {
-    let instance = |node: &str, service: &NodeService| {
-        format!("{}/{node}/{}", service.service, service.id).into_bytes()
+/// Splits a cursor such as `NODE/CHECKID` into at most `count` names; none for the first page.
+///
+/// Names can contain slashes themselves. `exists` returns whether a visible row starts with some
+/// names, and the split with the most existing ones wins. If the rows are gone, it is the earliest
+/// split, so that rows can repeat but are never missed.
+pub(super) fn cursor(page: &Page, count: usize, exists: impl Fn(&[&str]) -> bool) -> Vec<&str> {
+    let mut all = splits(&page.after, count);
+    if all.len() > 1 {
+        let missing = |names: &Vec<&str>| {
+            count - (1..=names.len()).take_while(|length| exists(&names[..*length])).count()
+        };
+        all.sort_by_cached_key(missing);
+    }
+    all.into_iter().next().filter(|_| !page.after.is_empty()).unwrap_or_default()
+}
+
+/// Returns the ways to split a text into names, earliest first.
+fn splits(text: &str, count: usize) -> Vec<Vec<&str>> {
+    if count <= 1 || !text.contains('/') {
+        return vec![vec![text]];
+    }
+    let slashes = text.match_indices('/').take(CURSOR_SLASHES_MAX);
+    let with_first = |(at, _)| {
+        let rests = splits(&text[at + 1..], count - 1).into_iter();
+        rests.map(move |rest| [vec![&text[..at]], rest].concat())
     };
-    let of_check = |check: &HealthCheck| format!("{}/{}", check.node, check.check_id).into_bytes();
+    slashes.flat_map(with_first).collect()
+}
+
+/// Returns a page of a complete result. Results that are not lists are returned unchanged.
+pub(super) fn cut(response: Rows, page: &Page) -> Rows {
+    let instance = |node: &Node, service: &NodeService| {
+        vec![service.service.to_lowercase(), node.node.to_lowercase(), service.id.to_lowercase()]
+    };
+    let of_check = |it: &Arc<HealthCheck>| vec![it.node.to_lowercase(), it.check_id.to_lowercase()];
     match response {
         Rows::Kv(mut entries) => {
-            if let (Some(depth), Query::KvList { prefix, .. }) = (page.depth, query) {
-                entries.retain(|entry| cut_at(&entry.key, prefix.len(), depth).is_none());
-            }
-            Rows::Kv(rows(entries, page, |entry| entry.key.to_vec()))
+            entries.retain(|it| page.after.is_empty() || *it.key > *page.after.as_bytes());
+            entries.truncate(limit(page));
+            Rows::Kv(entries)
         }
-        Rows::Keys(mut keys) => {
-            if let (Some(depth), Query::KvKeys { prefix, .. }) = (page.depth, query) {
-                let dir = |key: &Key| {
-                    cut_at(key, prefix.len(), depth).map_or_else(|| key.clone(), Key::new)
-                };
-                keys = keys.iter().map(dir).collect();
-                keys.dedup();
-            }
-            Rows::Keys(rows(keys, page, |key| key.to_vec()))
-        }
-        Rows::Nodes(nodes) => Rows::Nodes(rows(nodes, page, |node| node.node.as_bytes().to_vec())),
+        Rows::Nodes(nodes) => Rows::Nodes(rows(nodes, page, |it| vec![it.node.to_lowercase()])),
         Rows::Services(services) => {
-            let pairs =
-                rows(services.into_iter().collect(), page, |(name, _)| name.as_bytes().to_vec());
-            Rows::Services(pairs.into_iter().collect())
+            let later = services.into_iter().filter(|(name, _)| *name > page.after);
+            Rows::Services(later.take(limit(page)).collect())
         }
         Rows::ServiceNodes(instances) => {
-            Rows::ServiceNodes(rows(instances, page, |row| instance(&row.node.node, &row.service)))
+            Rows::ServiceNodes(rows(instances, page, |row| instance(&row.node, &row.service)))
         }
         Rows::Health(instances) => {
             let instances = Arc::unwrap_or_clone(instances);
-            Rows::Health(Arc::new(rows(instances, page, |row| {
-                instance(&row.node.node, &row.service)
-            })))
+            Rows::Health(Arc::new(rows(instances, page, |row| instance(&row.node, &row.service))))
         }
-        Rows::Checks(checks) => Rows::Checks(rows(checks, page, |check| of_check(check))),
+        Rows::Checks(checks) => Rows::Checks(rows(checks, page, of_check)),
         other => other,
     }
 }
 
-/// Returns the rows of the page, sorted by name.
-fn rows<T>(rows: Vec<T>, page: &Page, name: impl Fn(&T) -> Vec<u8>) -> Vec<T> {
-    let mut named: Vec<(Vec<u8>, T)> = rows.into_iter().map(|row| (name(&row), row)).collect();
-    if !page.after.is_empty() {
-        named.retain(|(name, _)| name.as_slice() > page.after.as_bytes());
-    }
+/// Returns the rows of the page, sorted by their names in lower case.
+fn rows<T>(rows: Vec<T>, page: &Page, names: impl Fn(&T) -> Vec<String>) -> Vec<T> {
+    let lower = |names: &[&str]| Vec::from_iter(names.iter().map(|it| it.to_lowercase()));
+    let mut named: Vec<(Vec<String>, T)> = rows.into_iter().map(|row| (names(&row), row)).collect();
     named.sort_by(|(one, _), (other, _)| one.cmp(other));
-    let limit = page.limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
-    named.into_iter().take(limit).map(|(_, row)| row).collect()
-}
-
-/// Truncates a key after the `depth`th separator below the prefix. Returns `None` if the key is not
-/// deeper.
-fn cut_at(key: &[u8], prefix: usize, depth: u32) -> Option<&[u8]> {
-    let below = key.get(prefix..)?;
-    let mut separators = below.iter().enumerate().filter(|(_, byte)| **byte == SEPARATOR);
-    let (at, _) = separators.nth(usize::try_from(depth).ok()?.checked_sub(1)?)?;
-    Some(&key[..=prefix + at]).filter(|cut| cut.len() < key.len())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn keys(texts: &[&str]) -> Rows {
-        Rows::Keys(texts.iter().map(|text| Key::from(*text)).collect())
-    }
-
-    fn under(prefix: &str) -> Query {
-        Query::KvKeys { prefix: Key::from(prefix), separator: Vec::new() }
-    }
-
-    #[test]
-    fn pages_are_stable_while_rows_are_added_and_removed() {
-        let page = |after: &str| Page {
-            limit: Some(2),
-            after: after.to_owned(),
-            depth: None,
-            merges_config: false,
-        };
-        let query = under("");
-        assert_eq!(cut(keys(&["a", "b", "c", "d"]), &query, &page("")), keys(&["a", "b"]));
-        assert_eq!(cut(keys(&["a", "c", "d", "e"]), &query, &page("b")), keys(&["c", "d"]));
-        assert_eq!(cut(keys(&["a"]), &query, &page("d")), keys(&[]));
-    }
-
-    #[test]
-    fn depth_counts_dirs_below_the_prefix() {
-        let page = |depth| Page {
-            limit: None,
-            after: String::new(),
-            depth: Some(depth),
-            merges_config: false,
-        };
-        let all = || keys(&["p/a", "p/b/", "p/b/c", "p/b/c/d", "p/e/f"]);
-        assert_eq!(cut(all(), &under("p/"), &page(1)), keys(&["p/a", "p/b/", "p/e/"]));
-        assert_eq!(
-            cut(all(), &under("p/"), &page(2)),
-            keys(&["p/a", "p/b/", "p/b/c", "p/b/c/", "p/e/f"])
-        );
-        assert_eq!(cut(all(), &under("p/"), &page(0)), all());
-    }
+    let exists = |start: &[&str]| {
+        let start = lower(start);
+        let next = named.get(named.partition_point(|(names, _)| *names < start));
+        next.is_some_and(|(names, _)| names.starts_with(&start))
+    };
+    let after = lower(&cursor(page, named.first().map_or(1, |(names, _)| names.len()), exists));
+    let later = named.into_iter().skip_while(|(names, _)| *names <= after);
+    later.take(limit(page)).map(|(_, row)| row).collect()
 }

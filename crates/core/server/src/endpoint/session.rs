@@ -15,10 +15,6 @@ pub(super) fn one(view: &View, id: &SessionId) -> Rows {
     Rows::Sessions(view.session(id).map(Arc::clone).into_iter().collect())
 }
 
-pub(super) fn all(view: &View) -> Rows {
-    Rows::Sessions(view.sessions().map(Arc::clone).collect())
-}
-
 pub(super) fn on_node(view: &View, node: &NodeName) -> Rows {
     Rows::Sessions(view.sessions_on(node).map(Arc::clone).collect())
 }

@@ -19,22 +19,18 @@ pub(super) fn read_txn(view: &View, caller: &Caller, operations: &[TxnRead]) -> 
         response.errors.push(TxnError { op_index: 0, what: excess.to_string() });
     }
     if response.errors.is_empty() && operations.len() > 1 {
-        response.errors.extend(repetition(
-            view,
-            caller,
-            operations.iter().cloned().map(TxnOp::Read),
-        ));
+        let reads = Vec::from_iter(operations.iter().cloned().map(TxnOp::Read));
+        response.errors.extend(repetition(view, caller, &reads));
     }
     Rows::Txn(if response.errors.is_empty() { view.read_txn(operations) } else { response })
 }
 
 /// Returns the error of a transaction with several reads if its results would repeat too much.
-fn repetition(
-    view: &View,
-    caller: &Caller,
-    operations: impl Iterator<Item = TxnOp>,
-) -> Option<TxnError> {
-    view.check_repetition(operations, |result| rows::can_read_result(caller, result)).err()
+fn repetition(view: &View, caller: &Caller, operations: &[TxnOp]) -> Option<TxnError> {
+    let is_visible = |at: usize, result: &_| {
+        rows::can_read_result(caller, operations.get(at).and_then(rows::instance_access), result)
+    };
+    view.check_repetition(operations.iter().cloned(), is_visible).err()
 }
 
 /// Authorizes and validates the operations and sets derived fields. Returns the response instead if
@@ -86,7 +82,7 @@ pub(super) fn prepare(
     if refused.errors.is_empty()
         && prepared.iter().filter(|operation| matches!(operation, TxnOp::Read(_))).count() > 1
     {
-        refused.errors.extend(repetition(view, caller, prepared.iter().cloned()));
+        refused.errors.extend(repetition(view, caller, &prepared));
     }
     if !refused.errors.is_empty() {
         return Err(refused);
@@ -99,7 +95,7 @@ pub(super) fn prepare(
         return Ok(prepared);
     };
     let mut response = view.read_txn(&reads);
-    rows::retain_visible_results(caller, &mut response);
+    rows::retain_visible_results(caller, &prepared, &mut response);
     Err(response)
 }
 

@@ -135,7 +135,10 @@ pub(super) fn matching(
 ) -> Vec<Intention> {
     let mut found = match side {
         IntentionSide::Destination => in_order(view.intentions_to(name)),
-        IntentionSide::Source => in_order(view.intentions().collect()),
+        IntentionSide::Source => {
+            let entries = view.intention_entries_from([name, WILDCARD]);
+            in_order(entries.flat_map(|entry| entry.intentions()).collect())
+        }
     };
     found.retain(|intention| intention.covers(side, namespace, name));
     found

@@ -309,7 +309,9 @@ fn intention_match(
     let all = match side {
         IntentionSide::Source => {
             let is_wanted = |it: &Intention| wanted.contains(&it.source_name.to_lowercase());
-            intentions::List::within(bytes_max, view.intentions().filter(is_wanted))?
+            let entries = view.intention_entries_from(wanted.iter().map(String::as_str));
+            let all = entries.flat_map(|entry| entry.intentions());
+            intentions::List::within(bytes_max, all.filter(is_wanted))?
         }
         IntentionSide::Destination => {
             let of = |name: &String| view.config_entry(EntryKind::ServiceIntentions, name);

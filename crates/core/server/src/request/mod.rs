@@ -94,6 +94,9 @@ pub struct ReadOptions {
     pub max_stale_ms: Option<u64>,
     /// `?index`: waits until the index of the result is greater; 0 does not wait.
     pub min_index: u64,
+    /// True if the read only waits for the index, and so also returns an unchanged result.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_index: bool,
     /// `?wait`, in milliseconds; 0 selects the default of five minutes. The maximum is ten minutes.
     pub wait_ms: u64,
     /// `?filter`: filter expression; empty for all rows.

@@ -78,8 +78,13 @@ impl Feed {
     }
 
     /// Returns whether ACLs hide any row.
-    pub(super) fn is_filtered(&self) -> bool {
-        !self.hidden.is_empty()
+    pub(super) fn is_filtered(&self, listing: &Listing<'_>) -> bool {
+        listing.may_hide_rows() || !self.hidden.is_empty()
+    }
+
+    /// Returns the sum of the hashes of the rows.
+    pub(super) fn digest(&self) -> u128 {
+        self.version.sum
     }
 
     /// Returns the only row of the result.

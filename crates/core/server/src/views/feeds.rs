@@ -10,13 +10,14 @@ use parking_lot::Mutex;
 use state::{Source, StoredRow, View};
 
 use super::feed::Feed;
+use crate::acl::visibility;
 use crate::endpoint::listing::{Listing, row_source};
 use crate::limits::{
     DELTA_BYTES_MAX, FEED_BYTES, FEED_IDLE_SWEEPS, FEED_UNUSED_SWEEPS, FEEDS_BYTES_MAX, FEEDS_MAX,
 };
 use crate::request::views::HeldView;
 use crate::request::{Body, Form, Query, RequestError, Rows};
-use crate::result_cache::QueryResult;
+use crate::result_cache::{Fingerprint, QueryResult};
 
 /// Identity of a feed.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -125,7 +126,7 @@ impl Feeds {
     /// it.
     fn advance(&self, slot: &mut FeedSlot, view: &View, key: &FeedKey, listing: &Listing<'_>) {
         let source = key.source();
-        let index = view.index_of(key.source()).max(1);
+        let index = visibility::index_of(view, &listing.caller, source).max(1);
         if slot.feed.is_some() {
             slot.idle = 0;
         }
@@ -148,6 +149,19 @@ impl Feeds {
         Some(slot)
     }
 
+    /// Returns the fingerprint of the result in a state; `None` if it has no feed.
+    pub(crate) fn fingerprint(
+        &self,
+        view: &View,
+        key: &FeedKey,
+        listing: &Listing<'_>,
+    ) -> Option<Fingerprint> {
+        let slot = self.slot(view, key, listing)?;
+        let mut slot = slot.lock();
+        self.advance(&mut slot, view, key, listing);
+        slot.feed.as_ref().map(|feed| Fingerprint(feed.digest()))
+    }
+
     /// Returns the update of a view to the result in a state; `None` if either side has no
     /// capacity.
     pub(crate) fn answer(
@@ -168,7 +182,7 @@ impl Feeds {
             _ => 0,
         };
         let draft = feed.update(held);
-        let is_filtered = feed.is_filtered();
+        let is_filtered = feed.is_filtered(listing);
         drop(slot);
         let body = Body::Rows(Rows::Delta(Box::new(draft.finish(listing)?)));
         Ok(Some(QueryResult { body, fencing_token, is_filtered }))

@@ -22,6 +22,7 @@ pub use feeds::FeedHold;
 pub(crate) use feeds::{FeedKey, Feeds};
 pub use local::LocalView;
 pub use rows::{VersionedRows, decode_instance};
+pub(crate) use summary::hash;
 pub use topic::{Dependencies, Topic, is_narrow};
 
 use crate::request::{Page, Query, ReadOptions};

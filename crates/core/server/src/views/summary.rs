@@ -6,7 +6,7 @@ use model::digest::{sha256, sha256_context};
 pub(super) const DIGEST_BYTES: usize = 8;
 
 /// Returns the hash of a row.
-pub(super) fn hash(key: &[u8], data: &[u8]) -> u128 {
+pub(crate) fn hash(key: &[u8], data: &[u8]) -> u128 {
     let mut context = sha256_context();
     context.update(&(key.len() as u64).to_le_bytes());
     context.update(key);

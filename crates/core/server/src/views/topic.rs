@@ -1,11 +1,11 @@
 //! Conditions under which the view of a client agent stays current.
 
 use model::Timestamp;
-use state::{PermissionVersion, Reader, View, Watches};
+use state::{PermissionVersion, Reader, Source, View, Watches};
 
 use super::FeedHold;
-use crate::acl::Guard;
-use crate::blocking::{Requester, has_no_rows, hold_feed};
+use crate::acl::{Guard, visibility};
+use crate::blocking::{Requester, hold_feed};
 use crate::request::views::ViewWatch;
 use crate::request::{Query, ReadOptions};
 use crate::{ResultCache, endpoint};
@@ -69,13 +69,17 @@ impl Topic {
         match &self.0 {
             Subject::Result { query, has_filter, index } => {
                 let source = endpoint::source(query, *has_filter).as_source();
-                let now = (!has_no_rows(view, query, source)).then(|| view.index_of(source).max(1));
-                (now == *index).then(|| view.watches(source))
+                (index_of_rows(view, source) == *index).then(|| view.watches(source))
             }
             Subject::Token { accessor, version } => (view.permission_version(accessor) == *version)
                 .then(|| view.permission_watches(accessor)),
         }
     }
+}
+
+/// Returns the index of a source; `None` while it has no rows.
+fn index_of_rows(view: &View, source: Source<'_>) -> Option<u64> {
+    (!view.is_absent(source)).then(|| view.index_of(source).max(1))
 }
 
 /// Dependencies of a current view.
@@ -119,13 +123,14 @@ impl ViewWatch {
             hold_feed(view, shared, requester, &options, self.query.clone()).ok()?;
         let has_filter = endpoint::parse_filter(&self.query, &self.filter).ok()?.is_some();
         let source = endpoint::source(&self.query, has_filter).as_source();
-        let is_missing = has_no_rows(view, &self.query, source);
-        let is_current = view.index_of(source).max(1) == self.index || is_missing && self.is_empty;
+        let is_current = visibility::index_of(view, &caller, source).max(1) == self.index
+            || self.is_empty && visibility::is_absent(view, &caller, source);
         if !is_current || self.permissions != Some(caller.policies_hash()) {
             return None;
         }
         let query = Box::new(self.query.clone());
-        let index = (!is_missing).then_some(self.index);
+        // Callers with different permissions share the topic, so it follows hidden rows too.
+        let index = index_of_rows(view, source);
         let accessor = caller.accessor().to_owned();
         let version = view.permission_version(&accessor);
         Some(Dependencies {

@@ -408,7 +408,7 @@ fn the_limits_of_a_transaction_do_not_depend_on_hidden_names() {
         let mut operations = vec![model::TxnOp::Kv(delete.clone()); 1000];
         operations.extend(vec![model::TxnOp::Read(read.clone()); 1000]);
         assert!(view.txn_cost(&operations).is_ok(), "{guess}");
-        assert!(view.check_repetition(operations.into_iter(), |_| false).is_ok(), "{guess}");
+        assert!(view.check_repetition(operations.into_iter(), |_, _| false).is_ok(), "{guess}");
         assert!(view.check_trees(&vec![read; 3000]).is_err(), "{guess}");
     }
 }

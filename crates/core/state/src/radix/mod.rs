@@ -10,14 +10,17 @@
 //! function is recursive.
 
 mod subtree;
+mod walk;
 
 use std::sync::{Arc, OnceLock};
 
 use smallvec::SmallVec;
 
+use crate::reads;
 use crate::watch::{Changes, Watch};
 
 pub(crate) use subtree::Subtree;
+pub use walk::Branch;
 
 /// Value with the index of its last change.
 pub(crate) trait Stamp {
@@ -130,11 +133,18 @@ fn own<'a, T: Clone>(slot: &'a mut Arc<Node<T>>, changes: &mut Changes) -> &'a m
 impl<T: Clone + Stamp> Tree<T> {
     /// Returns the number of values.
     pub(crate) fn len(&self) -> usize {
+        reads::note(|| self.root.watch());
         self.len
     }
 
     /// Returns the value of a key.
     pub(crate) fn get(&self, key: &[u8]) -> Option<&T> {
+        reads::note(|| self.watch_key(key));
+        self.get_unrecorded(key)
+    }
+
+    /// Like [`Self::get`], for callers that record the read with a narrower watch.
+    pub(crate) fn get_unrecorded(&self, key: &[u8]) -> Option<&T> {
         let mut node = &self.root;
         let mut rest = key;
         while let Some(&first) = rest.first() {
@@ -165,6 +175,12 @@ impl<T: Clone + Stamp> Tree<T> {
 
     /// Returns the values whose keys start with the prefix, in key order.
     pub(crate) fn prefix(&self, prefix: &[u8]) -> Iter<'_, T> {
+        reads::note(|| self.watch_prefix(prefix));
+        self.prefix_unrecorded(prefix)
+    }
+
+    /// Like [`Self::prefix`], for callers that record the read with a narrower watch.
+    pub(crate) fn prefix_unrecorded(&self, prefix: &[u8]) -> Iter<'_, T> {
         Iter { pending: self.find_prefix(prefix).0.map(|node| &**node).into_iter().collect() }
     }
 
@@ -176,16 +192,19 @@ impl<T: Clone + Stamp> Tree<T> {
     /// Returns all pairs in key order. The keys are assembled during the iteration, so this is only
     /// meant for snapshots and rare operations.
     pub(crate) fn pairs(&self) -> Pairs<'_, T> {
+        reads::note(|| self.root.watch());
         Pairs { pending: vec![(0, &*self.root)], key: Vec::new() }
     }
 
     /// Returns the pairs under a prefix with a stamp greater than `since`, in key order. Subtrees
     /// without such pairs are skipped.
     pub(crate) fn newer(&self, prefix: &[u8], since: u64) -> Vec<(Vec<u8>, &T)> {
+        reads::note(|| self.watch_prefix(prefix));
         let mut found = Vec::new();
         let mut key: Vec<u8> = Vec::new();
         let mut pending = vec![(0, &*self.root)];
         while let Some((above, node)) = pending.pop() {
+            reads::count();
             key.truncate(above);
             key.extend_from_slice(&node.edge);
             let shared = key.len().min(prefix.len());
@@ -205,12 +224,14 @@ impl<T: Clone + Stamp> Tree<T> {
 
     /// Returns the highest stamp under a prefix; 0 if there are no values.
     pub(crate) fn max_stamp(&self, prefix: &[u8]) -> u64 {
+        reads::note(|| self.watch_prefix(prefix));
         self.find_prefix(prefix).0.map_or(0, |node| node.max_stamp)
     }
 
     /// Returns the highest stamp of the values whose keys are prefixes of the given key; 0 if there
     /// are none.
     pub(crate) fn max_stamp_above(&self, key: &[u8]) -> u64 {
+        reads::note(|| self.root.watch());
         let mut node = &self.root;
         let mut rest = key;
         let mut highest = 0;
@@ -405,6 +426,7 @@ impl<'a, T> Iterator for Iter<'a, T> {
             let node = self.pending.pop()?;
             self.pending.extend(node.kids.iter().rev().map(|(_, kid)| &**kid));
             if let Some(value) = &node.value {
+                reads::count();
                 return Some(value);
             }
         }

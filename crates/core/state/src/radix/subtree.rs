@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Node, Tree, common_length};
+use super::{Node, Stamp, Tree, common_length};
 
 /// Values under a prefix, by the rest of their keys. It keeps no other part of its tree alive.
 pub(crate) struct Subtree<T> {
@@ -13,19 +13,23 @@ pub(crate) struct Subtree<T> {
 /// Node with the part of its edge that is not visited yet.
 type Cursor<'a, T> = (&'a [u8], &'a Node<T>);
 
-impl<T> Tree<T> {
+impl<T: Clone + Stamp> Tree<T> {
     /// Returns the values under a prefix, without copying them.
     pub(crate) fn subtree(&self, prefix: &[u8]) -> Subtree<T> {
+        crate::reads::note(|| self.watch_prefix(prefix));
+        Subtree { top: self.top(prefix).map(|(node, skipped)| (Arc::clone(node), skipped)) }
+    }
+
+    /// Returns the node with the keys under a prefix, and the number of bytes of its edge that
+    /// belong to the prefix.
+    pub(super) fn top(&self, prefix: &[u8]) -> Option<(&Arc<Node<T>>, usize)> {
         let mut node = &self.root;
         let mut rest = prefix;
         while !node.edge.starts_with(rest) {
-            let below = rest.strip_prefix(&*node.edge);
-            let Some(next) = below.and_then(|rest| Some((node.kid(*rest.first()?)?, rest))) else {
-                return Subtree { top: None };
-            };
-            (node, rest) = next;
+            rest = rest.strip_prefix(&*node.edge)?;
+            node = node.kid(*rest.first()?)?;
         }
-        Subtree { top: Some((Arc::clone(node), rest.len())) }
+        Some((node, rest.len()))
     }
 }
 

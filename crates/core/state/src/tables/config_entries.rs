@@ -6,6 +6,7 @@ use model::{ConfigEntry, EntryKind};
 
 use super::{Draft, Tables};
 use crate::key::key;
+use crate::reads;
 use crate::source::Table;
 
 /// First part of the names of the indexes at which entries of a configuration were recorded.
@@ -17,7 +18,29 @@ impl Tables {
     }
 
     pub(crate) fn config_entry(&self, kind: EntryKind, name: &str) -> Option<&Arc<ConfigEntry>> {
-        self.config_entries.get(&key([kind.as_str(), name]))
+        let key = key([kind.as_str(), name]);
+        let found = self.config_entries.get_unrecorded(&key);
+        self.note_entries(&key, found.is_some());
+        found
+    }
+
+    /// Returns the entries of a kind, sorted by name.
+    pub(crate) fn config_entries_of(
+        &self,
+        kind: EntryKind,
+    ) -> impl Iterator<Item = &Arc<ConfigEntry>> {
+        let key = key([kind.as_str()]);
+        let mut found = self.config_entries.prefix_unrecorded(&key).peekable();
+        self.note_entries(&key, found.peek().is_some());
+        found
+    }
+
+    /// Records the read of an entry or of a kind. Most such reads find nothing.
+    fn note_entries(&self, key: &[u8], is_found: bool) {
+        reads::note(|| {
+            let of_creation = self.lookups.new_entries.watch(key).filter(|_| !is_found);
+            of_creation.unwrap_or_else(|| self.config_entries.watch_prefix(key))
+        });
     }
 }
 
@@ -54,9 +77,11 @@ impl Draft {
     }
 
     /// Adds an entry to its tree. Indexes do not change.
+    #[expect(clippy::needless_pass_by_value, reason = "callers give up the entry")]
     pub(crate) fn insert_config_entry(&mut self, entry: Arc<ConfigEntry>) {
         let key = key([entry.kind().as_str(), &entry.name]);
-        self.tables.config_entries.insert(&key, entry, &mut self.changes);
+        let old = self.tables.config_entries.insert(&key, Arc::clone(&entry), &mut self.changes);
+        self.tables.lookups.replace_entry([old.as_deref(), Some(&entry)], &mut self.changes);
     }
 
     /// Removes an entry. Returns false if a compare-and-set operation did not match. An unknown
@@ -72,12 +97,9 @@ impl Draft {
         if cas.zip(current).is_some_and(|(cas, current)| cas != current) {
             return false;
         }
-        if self
-            .tables
-            .config_entries
-            .remove(&key([kind.as_str(), name]), &mut self.changes)
-            .is_some()
-        {
+        let key = key([kind.as_str(), name]);
+        if let Some(old) = self.tables.config_entries.remove(&key, &mut self.changes) {
+            self.tables.lookups.replace_entry([Some(&old), None], &mut self.changes);
             self.bump_intentions(kind, index);
             self.update_virtual_ip(index, kind, name);
             self.bump(Table::ConfigEntries, index);

@@ -12,19 +12,15 @@ use crate::source::Table;
 impl Tables {
     /// Returns the config entries that contain intentions.
     pub(crate) fn intention_entries(&self) -> impl Iterator<Item = &Arc<ConfigEntry>> {
-        self.config_entries.prefix(&crate::key::key([EntryKind::ServiceIntentions.as_str()]))
+        self.config_entries_of(EntryKind::ServiceIntentions)
     }
 
     /// Returns the intention that was created with an ID.
     pub(crate) fn intention(&self, id: &str) -> Option<Intention> {
-        let all = self.intention_entries().filter(|entry| holds(entry, id));
+        let all = self.lookups.intention_ids.prefix(&crate::key::key([id]));
+        let all = all.filter_map(|it| self.config_entry(EntryKind::ServiceIntentions, &it.0));
         all.flat_map(|entry| entry.intentions()).find(|intention| intention.id == id)
     }
-}
-
-/// Returns whether an entry has a source with this ID.
-fn holds(entry: &ConfigEntry, id: &str) -> bool {
-    !id.is_empty() && entry.sources().iter().any(|source| source.legacy_id == id)
 }
 
 impl Draft {

@@ -42,10 +42,21 @@ impl Tables {
     }
 
     pub(crate) fn prefix_index(&self, prefix: &Key) -> u64 {
+        self.prefix_index_from(prefix, || {
+            (self.kv.max_stamp(prefix), self.tombstones.max_stamp(prefix))
+        })
+    }
+
+    /// Returns the index of a prefix, given the highest indexes of its entries and its tombstones.
+    pub(crate) fn prefix_index_from(
+        &self,
+        prefix: &Key,
+        highest: impl FnOnce() -> (u64, u64),
+    ) -> u64 {
         if prefix.is_empty() {
             return self.table_index(Table::Kv);
         }
-        match (self.kv.max_stamp(prefix), self.tombstones.max_stamp(prefix)) {
+        match highest() {
             (0, 0) => self.table_index(Table::Kv),
             // The keys may have been deleted together with a higher tree. Its tombstone prevents
             // the index from decreasing.

@@ -15,6 +15,7 @@ mod indexes;
 mod intentions;
 mod kv;
 mod kv_history;
+mod lookups;
 mod mesh_ca;
 mod nodes;
 mod peerings;
@@ -50,6 +51,7 @@ pub(crate) use grants::Grant;
 pub use imported::Imported;
 pub(crate) use indexes::{EXTINCTION, FORGOTTEN, MESH_EXTINCTION, mesh_key, service_key};
 pub(crate) use kv_history::{HistoricValue, HistoryIndex, HistoryState, KeyHistory};
+pub(crate) use lookups::{Lookups, meta_key};
 pub(crate) use nodes::{NodePlan, node_of};
 pub use revocations::INITIAL_TOKEN_DESCRIPTION;
 
@@ -99,6 +101,8 @@ pub(crate) struct Tables {
     pub(crate) shared_instances: Tree<Arc<Instance>>,
     /// Checks on shared nodes by check ID and node.
     pub(crate) shared_checks: Tree<Arc<HealthCheck>>,
+    /// Secondary indexes of nodes, instances and config entries.
+    pub(crate) lookups: Lookups,
     /// KV entries by key.
     pub(crate) kv: SizedTree<KvEntry>,
     /// KV entries with a TTL by expiration time.
@@ -327,6 +331,10 @@ impl Tables {
         self.attached_checks.touch_all(changes);
         self.service_checks.touch_all(changes);
         self.status_checks.touch_all(changes);
+        self.session_followers.touch_all(changes);
+        self.shared_instances.touch_all(changes);
+        self.shared_checks.touch_all(changes);
+        self.lookups.touch_all(changes);
         self.kv.touch_all(changes);
         self.key_history.touch_all(changes);
         self.expiries.touch_all(changes);

@@ -131,13 +131,15 @@ impl Draft {
     }
 
     /// Adds a node to its trees and updates its instances. Indexes do not change.
+    #[expect(clippy::needless_pass_by_value, reason = "callers give up the node")]
     pub(crate) fn insert_node(&mut self, node: Arc<Node>) {
         if !node.id.is_empty() {
             self.tables.node_ids.insert(&key([&node.id]), Arc::clone(&node), &mut self.changes);
         }
-        let name = node.node.clone();
-        self.tables.nodes.insert(&key([&name]), node, &mut self.changes);
-        self.join_node(&name);
+        let old =
+            self.tables.nodes.insert(&key([&node.node]), Arc::clone(&node), &mut self.changes);
+        self.tables.lookups.replace_node(old.as_deref(), Some(&node), &mut self.changes);
+        self.join_node(&node.node);
     }
 
     /// Removes a node with its services, checks and sessions. Unknown nodes are ignored.
@@ -156,6 +158,7 @@ impl Draft {
         }
         self.delete_coordinates(index, name);
         self.tables.nodes.remove(&prefix, &mut self.changes);
+        self.tables.lookups.replace_node(Some(&node), None, &mut self.changes);
         if !node.id.is_empty() {
             self.tables.node_ids.remove(&key([&node.id]), &mut self.changes);
         }

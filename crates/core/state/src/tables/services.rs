@@ -104,7 +104,9 @@ impl Draft {
         let service = &instance.service;
         let by_node = key([node, &service.id]);
         let by_name = key([&service.service, node, &service.id]);
-        self.tables.services.insert(&by_node, Arc::clone(&instance), &mut self.changes);
+        let old = self.tables.services.insert(&by_node, Arc::clone(&instance), &mut self.changes);
+        let versions = [old.as_ref().map(|it| &*it.service), Some(&**service)];
+        self.tables.lookups.replace_service(node, versions, &mut self.changes);
         if is_shared_node(node) {
             let by_id = key([&service.id, node]);
             self.tables.shared_instances.insert(&by_id, Arc::clone(&instance), &mut self.changes);
@@ -134,6 +136,8 @@ impl Draft {
             }
         });
         let service = &instance.service;
+        let versions = [Some(&**service), None];
+        self.tables.lookups.replace_service(&instance.node.node, versions, &mut self.changes);
         if is_shared_node(node) {
             self.tables.shared_instances.remove(&key([service_id, node]), &mut self.changes);
         }

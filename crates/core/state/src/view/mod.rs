@@ -3,6 +3,7 @@
 mod acl;
 mod cost;
 mod kv_history;
+mod lists;
 mod row_set;
 mod shared;
 
@@ -26,6 +27,7 @@ use crate::tables::{
 use crate::watch::Watches;
 
 pub use kv_history::HistoryError;
+pub use lists::{NameList, Seek};
 pub use row_set::{RowSet, RowSource, StoredRow};
 
 /// Immutable version of the state. A view does not block the writer, but it keeps its memory
@@ -331,7 +333,7 @@ impl View {
 
     /// Returns the config entries of a kind, sorted by name.
     pub fn config_entries_of(&self, kind: EntryKind) -> impl Iterator<Item = &Arc<ConfigEntry>> {
-        self.tables.config_entries.prefix(&key([kind.as_str()]))
+        self.tables.config_entries_of(kind)
     }
 
     /// Returns all config entries, sorted by kind and name.

@@ -378,6 +378,7 @@ async fn read<T: Default>(
     let options = ReadOptions {
         consistency: Consistency::Stale,
         min_index: index.saturating_sub(1),
+        awaits_index: true,
         wait_ms: CATCH_UP_MS,
         ..ReadOptions::default()
     };

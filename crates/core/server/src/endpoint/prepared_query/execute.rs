@@ -118,9 +118,8 @@ fn near(view: &View, service: &ServiceQuery, query_source: &QuerySource) -> Stri
     match near {
         "_agent" => query_source.agent.to_string(),
         "_ip" => {
-            let node = view
-                .nodes()
-                .find(|node| !query_source.ip.is_empty() && node.address == query_source.ip);
+            let node =
+                view.nodes_at(&query_source.ip).next().filter(|_| !query_source.ip.is_empty());
             node.map(|node| node.node.to_string()).unwrap_or_default()
         }
         name => name.to_owned(),

@@ -1,0 +1,208 @@
+//! Trees that only serve reads: they find rows by other values than their keys. They are derived
+//! from the rows, and only change with the values that they contain.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use model::{ConfigEntry, EntryKind, Node, NodeName, NodeService, ServiceId, ServiceName};
+
+use crate::key::{Bytes, key};
+use crate::radix::{Stamp, Tree};
+use crate::watch::{Changes, HashedWatches};
+
+/// Secondary indexes. Their keys ignore case or are hashes, so readers must compare the values.
+#[derive(Clone, Default)]
+pub(crate) struct Lookups {
+    /// Nodes by [`meta_key`] and name.
+    pub(crate) node_meta: Tree<Arc<Node>>,
+    /// Nodes by address and name.
+    pub(crate) node_addresses: Tree<Arc<Node>>,
+    /// Instances that have their own address, by address, node and ID.
+    pub(crate) service_addresses: Tree<Place>,
+    /// Service names by their exact spelling, without an end marker.
+    pub(crate) service_names: Tree<Spelling>,
+    /// Destinations of intentions by source and destination.
+    pub(crate) intention_sources: Tree<Destination>,
+    /// Destinations of the intentions that have an ID, by ID and destination.
+    pub(crate) intention_ids: Tree<Destination>,
+    /// Watches for the creation of config entries, by their keys and by the keys of their kinds.
+    pub(crate) new_entries: HashedWatches,
+}
+
+/// Node and ID of an instance.
+#[derive(Clone)]
+pub(crate) struct Place(pub(crate) NodeName, pub(crate) ServiceId);
+
+/// Service name with the number of instances that spell it this way.
+#[derive(Clone)]
+pub(crate) struct Spelling(pub(crate) ServiceName, usize);
+
+/// Name of a `service-intentions` entry.
+#[derive(Clone)]
+pub(crate) struct Destination(pub(crate) ServiceName);
+
+impl Stamp for Place {
+    fn stamp(&self) -> u64 {
+        0
+    }
+}
+
+impl Stamp for Spelling {
+    fn stamp(&self) -> u64 {
+        0
+    }
+}
+
+impl Stamp for Destination {
+    fn stamp(&self) -> u64 {
+        0
+    }
+}
+
+/// Returns the start of the keys of the nodes with a pair of metadata. It is a hash, so that the
+/// tree does not hold a copy of long values.
+pub(crate) fn meta_key(name: &str, value: &str) -> Bytes {
+    Bytes::from_slice(&crc32fast::hash(&key([name, value])).to_be_bytes())
+}
+
+fn meta_keys(node: &Node) -> impl Iterator<Item = Bytes> {
+    node.meta.iter().flatten().map(|(name, value)| {
+        let mut bytes = meta_key(name, value);
+        bytes.extend_from_slice(&key([&node.node]));
+        bytes
+    })
+}
+
+/// Moves the elements of an entry in a tree from its old keys to its new ones. Common keys stay
+/// untouched, so that a change of one intention does not wake the readers of all other sources.
+fn replace_keys(
+    tree: &mut Tree<Destination>,
+    destination: &Destination,
+    [old, new]: [BTreeSet<Bytes>; 2],
+    changes: &mut Changes,
+) {
+    for key in old.difference(&new) {
+        tree.remove(key, changes);
+    }
+    for key in new.difference(&old) {
+        tree.insert(key, destination.clone(), changes);
+    }
+}
+
+impl Lookups {
+    /// Records that a node was added, replaced or removed.
+    pub(super) fn replace_node(
+        &mut self,
+        old: Option<&Node>,
+        new: Option<&Arc<Node>>,
+        changes: &mut Changes,
+    ) {
+        if let Some(old) = old {
+            self.node_addresses.remove(&key([&old.address, &old.node]), changes);
+            for key in meta_keys(old) {
+                self.node_meta.remove(&key, changes);
+            }
+        }
+        if let Some(new) = new {
+            self.node_addresses.insert(&key([&new.address, &new.node]), Arc::clone(new), changes);
+            for key in meta_keys(new) {
+                self.node_meta.insert(&key, Arc::clone(new), changes);
+            }
+        }
+    }
+
+    /// Records that an instance on a node was added, replaced or removed.
+    pub(super) fn replace_service(
+        &mut self,
+        node: &NodeName,
+        [old, new]: [Option<&NodeService>; 2],
+        changes: &mut Changes,
+    ) {
+        if old.map(|it| &it.address) != new.map(|it| &it.address) {
+            if let Some(old) = old {
+                self.service_addresses.remove(&key([&old.address, node, &old.id]), changes);
+            }
+            if let Some(new) = new.filter(|it| !it.address.is_empty()) {
+                let place = Place(node.clone(), new.id.clone());
+                self.service_addresses.insert(&key([&new.address, node, &new.id]), place, changes);
+            }
+        }
+        if old.map(|it| it.service.as_str()) != new.map(|it| it.service.as_str()) {
+            for (service, added) in [(old, -1), (new, 1)] {
+                let Some(NodeService { service: name, .. }) = service else { continue };
+                let known = self.service_names.get(name.as_bytes()).map_or(0, |it| it.1);
+                match known.saturating_add_signed(added) {
+                    0 => self.service_names.remove(name.as_bytes(), changes),
+                    count => {
+                        let spelling = Spelling(name.clone(), count);
+                        self.service_names.insert(name.as_bytes(), spelling, changes)
+                    }
+                };
+            }
+        }
+    }
+
+    /// Records that a config entry was added, replaced or removed.
+    pub(super) fn replace_entry(
+        &mut self,
+        versions: [Option<&ConfigEntry>; 2],
+        changes: &mut Changes,
+    ) {
+        let Some(entry) = versions[1].or(versions[0]) else { return };
+        let (kind, name) = (entry.kind(), &*entry.name);
+        if versions[0].is_none() {
+            self.new_entries.touch(&key([kind.as_str()]), changes);
+            self.new_entries.touch(&key([kind.as_str(), name]), changes);
+        }
+        if kind != EntryKind::ServiceIntentions {
+            return;
+        }
+        let destination = Destination(name.into());
+        let sources = versions.map(|it| it.map_or(&[][..], ConfigEntry::sources));
+        let names = sources.map(|all| all.iter().map(|it| key([&it.name, name])).collect());
+        replace_keys(&mut self.intention_sources, &destination, names, changes);
+        let ids = sources.map(|all| {
+            let ids = all.iter().map(|it| &it.legacy_id).filter(|id| !id.is_empty());
+            ids.map(|id| key([id, name])).collect()
+        });
+        replace_keys(&mut self.intention_ids, &destination, ids, changes);
+    }
+
+    /// Returns the keys of all trees, with the numbers of instances.
+    #[cfg(test)]
+    pub(crate) fn dump(&self) -> String {
+        fn keys<T: Clone + Stamp>(tree: &Tree<T>) -> String {
+            tree.pairs().map(|(key, _)| key.escape_ascii().to_string()).collect()
+        }
+        [
+            keys(&self.node_meta),
+            keys(&self.node_addresses),
+            keys(&self.service_addresses),
+            keys(&self.service_names),
+            self.service_names.iter().map(|it| it.1.to_string()).collect(),
+            keys(&self.intention_sources),
+            keys(&self.intention_ids),
+        ]
+        .concat()
+    }
+
+    /// Triggers all watches.
+    pub(super) fn touch_all(&self, changes: &mut Changes) {
+        let Self {
+            node_meta,
+            node_addresses,
+            service_addresses,
+            service_names,
+            intention_sources,
+            intention_ids,
+            new_entries,
+        } = self;
+        node_meta.touch_all(changes);
+        node_addresses.touch_all(changes);
+        service_addresses.touch_all(changes);
+        service_names.touch_all(changes);
+        intention_sources.touch_all(changes);
+        intention_ids.touch_all(changes);
+        new_entries.touch_all(changes);
+    }
+}
