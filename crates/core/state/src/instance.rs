@@ -7,7 +7,7 @@
 use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
 
-use model::{CheckServiceNode, InstanceChecks, Node, NodeService};
+use model::{CheckList, CheckServiceNode, HealthCheck, InstanceChecks, Node, NodeService};
 
 use crate::radix::Stamp;
 use crate::size::{self, ROW, Row};
@@ -35,9 +35,24 @@ impl Instance {
         self.checks.iter().all(|check| check.is_passing())
     }
 
-    /// Returns the row for a health query.
+    /// Returns the row for a health query. All callers share it, so its checks have no secrets.
     #[must_use]
     pub fn row(&self) -> CheckServiceNode {
+        let mut row = self.stored_row();
+        if self.checks.iter().any(|check| check.without_secrets().is_some()) {
+            let shown = |it: &Arc<HealthCheck>| {
+                it.without_secrets().map_or_else(|| Arc::clone(it), Arc::new)
+            };
+            let list =
+                |checks: &CheckList| CheckList::from(Vec::from_iter(checks.iter().map(shown)));
+            row.checks = InstanceChecks::new(list(self.checks.shared()), list(self.checks.own()));
+        }
+        row
+    }
+
+    /// Like [`Self::row`], with the complete definitions of its checks.
+    #[must_use]
+    pub fn stored_row(&self) -> CheckServiceNode {
         CheckServiceNode {
             node: Arc::clone(&self.node),
             service: Arc::clone(&self.service),

@@ -257,7 +257,7 @@ fn followed_results_obey_a_narrowed_policy_a_restore_and_a_revocation() {
     }
     let records = resolve(&client).expect("a response");
     assert!(!records.contains("A 10."), "{records}");
-    datacenter.manage("PUT", "snapshot", &snapshot);
+    datacenter.manage("PUT", "snapshot?revive", &snapshot);
     expect(&[1, 2]);
 }
 

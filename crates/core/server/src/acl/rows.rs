@@ -20,6 +20,21 @@ pub(crate) fn can_read_check(caller: &Caller, check: &HealthCheck) -> bool {
     can_read(caller, &check.node, &check.service_name)
 }
 
+/// Returns a check without the secrets in its definition; `None` if it has none, or if the caller
+/// may write the check and so needs to compare or run it.
+pub(crate) fn masked_check(caller: &Caller, check: &HealthCheck) -> Option<HealthCheck> {
+    check.without_secrets().filter(|_| {
+        let service = &*check.service_name;
+        let writes_service = !service.is_empty() && caller.allows(Service, service, Write);
+        !(writes_service || caller.allows(Node, &*check.node, Write))
+    })
+}
+
+/// Returns a check as the caller sees it.
+pub(crate) fn shown_check(caller: &Caller, check: &Arc<HealthCheck>) -> Arc<HealthCheck> {
+    masked_check(caller, check).map_or_else(|| Arc::clone(check), Arc::new)
+}
+
 /// Removes rows that the caller cannot read, and returns whether any were removed. The proxies of a
 /// service are hidden if the caller cannot read the service, regardless of the names of the
 /// proxies.
@@ -103,6 +118,9 @@ fn remove_hidden(caller: &Caller, query: &Query, response: &mut Rows) {
             if let Some((node, checks)) = dump {
                 node.services.retain(|_, service| caller.allows(Service, &*service.service, Read));
                 checks.retain(|check| can_read_check(caller, check));
+                for check in checks {
+                    *check = shown_check(caller, check);
+                }
             }
         }
         Rows::Sessions(rows) => {
@@ -193,7 +211,10 @@ fn retain_results<'a>(
     mut instances: impl Iterator<Item = InstanceAccess<'a>>,
     response: &mut TxnResponse,
 ) {
-    response.results.retain(|result| {
+    response.results.retain_mut(|result| {
+        if let TxnResult::Check(check) = result {
+            *check = shown_check(caller, check);
+        }
         let access = if matches!(result, TxnResult::Service(_)) { instances.next() } else { None };
         can_read_result(caller, access, result)
     });

@@ -11,7 +11,7 @@ use state::{Instance, View};
 
 use super::matching::{TagSelection, has_meta};
 use crate::acl::Caller;
-use crate::acl::rows::can_read_check;
+use crate::acl::rows::{can_read_check, shown_check};
 use crate::cost::Repetition;
 use crate::filter_rows::{CheckRow, HealthRow};
 use crate::limits::{HEALTH_JSON, KEPT_ROWS_BYTES};
@@ -101,15 +101,15 @@ impl CheckSelection<'_> {
         view: &View,
         checks: impl Iterator<Item = &'a Arc<HealthCheck>>,
     ) -> Rows {
-        let wanted = |check: &&Arc<HealthCheck>| {
+        let wanted = |check: &Arc<HealthCheck>| {
             on_node_with(view, self.meta, check)
                 && self.filter.is_none_or(|filter| filter.matches(&CheckRow(check)))
         };
         let rows = checks
             .filter(|check| can_read_check(self.caller, check))
+            .map(|check| shown_check(self.caller, check))
             .filter(wanted)
             .take(self.limit)
-            .map(Arc::clone)
             .collect();
         Rows::Checks(Near::new(view, self.near).sort(rows, |check| &check.node))
     }

@@ -130,10 +130,11 @@ fn checks<'a>(
     filter: Option<&Filter>,
     is_wanted: impl Fn(&HealthCheck) -> bool,
 ) -> Rows {
-    let checks = instances.flat_map(|instance| instance.checks.iter());
+    let checks =
+        instances.flat_map(|instance| Vec::from_iter(instance.row().checks.iter().cloned()));
     let wanted = checks
         .filter(|check| is_wanted(check) && filter.is_none_or(|it| it.matches(&CheckRow(check))));
-    Rows::Checks(wanted.map(Arc::clone).collect())
+    Rows::Checks(wanted.collect())
 }
 
 fn nodes(view: &View, peer: &str, meta: &TextMap, filter: Option<&Filter>) -> Rows {

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use acl::Level::Read;
+use acl::Level::{Read, Write};
 use acl::Resource::{Key, Node, Service};
 use filter::Filter;
 use model::{TextMap, TimedKvEntry, to_json};
@@ -13,7 +13,7 @@ use super::health::InstanceSelection;
 use super::matching::has_meta;
 use super::{catalog, is_sorted_by_distance};
 use crate::acl::Caller;
-use crate::acl::rows::{can_read, can_read_check, can_read_imports};
+use crate::acl::rows::{can_read, can_read_check, can_read_imports, masked_check};
 use crate::acl::visibility::{can_read_instance, hides_subject};
 use crate::filter_rows::{CheckRow, NodeRow, ServiceInstanceRow};
 use crate::mesh::workers;
@@ -78,6 +78,10 @@ impl<'a> Listing<'a> {
             }
             RowSource::Prefix(prefix) => caller.allows_prefix(Key, prefix, Read),
             _ if hides_subject(caller, query) => return None,
+            // Only writers see the secrets in the definitions of checks.
+            RowSource::Checks | RowSource::NodeChecks(_) | RowSource::ServiceChecks(_) => {
+                caller.allows_all(Node, Write) && caller.allows_all(Service, Read)
+            }
             _ => caller.allows_all(Node, Read) && caller.allows_all(Service, Read),
         };
         let caller = if sees_all { Caller::everything() } else { caller.clone() };
@@ -136,7 +140,9 @@ impl<'a> Listing<'a> {
             {
                 false
             }
-            (StoredRow::Check(it), _) => self.matches(&CheckRow(it)),
+            (StoredRow::Check(it), _) => {
+                self.matches(&CheckRow(masked_check(&self.caller, it).as_ref().unwrap_or(it)))
+            }
             (StoredRow::Kv(_), _) => true,
         }
     }
@@ -157,7 +163,9 @@ impl<'a> Listing<'a> {
             }
             (StoredRow::Instance(it), _) => Ok(it.json().into_owned()),
             (StoredRow::Node(it), _) => to_json(it),
-            (StoredRow::Check(it), _) => to_json(it),
+            (StoredRow::Check(it), _) => {
+                to_json(masked_check(&self.caller, it).as_ref().unwrap_or(it))
+            }
             (StoredRow::Kv(it), Query::KvKeys { .. }) => to_json(&it.key),
             (StoredRow::Kv(it), Query::KvList { times: true, .. }) => {
                 to_json(&TimedKvEntry::from(it))

@@ -2,6 +2,7 @@
 //! neither returned nor counted.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use filter::{Filter, Leaf};
 use model::{GatewayLink, HealthCheck, Json, Node, NodeService, ServiceKind};
@@ -10,7 +11,7 @@ use state::{Instance, View};
 
 use crate::acl::Caller;
 use crate::acl::mesh::can_read_service;
-use crate::acl::rows::can_read;
+use crate::acl::rows::{can_read, shown_check};
 use crate::filter_rows::{CheckRow, HealthRow, NodeRow, NodeServiceRow};
 use crate::output::Document;
 use crate::request::{RequestError, UiQuery};
@@ -98,7 +99,7 @@ struct GatewayConfig {
 
 fn services<'a>(view: &'a View, caller: &Caller, filter: Option<&Filter>) -> Vec<Summary<'a>> {
     let mut by_name: BTreeMap<&str, Summary<'a>> = BTreeMap::new();
-    let wanted = |instance: &&std::sync::Arc<Instance>| {
+    let wanted = |instance: &&Arc<Instance>| {
         can_read(caller, &instance.node.node, &instance.service.service)
             && filter.is_none_or(|filter| filter.matches(&HealthRow(&instance.row())))
     };
@@ -185,21 +186,21 @@ struct Dump<'a> {
     address: &'a str,
     tagged_addresses: &'a Option<model::TextMap>,
     meta: &'a Option<model::TextMap>,
-    services: Vec<Row<'a, NodeService>>,
-    checks: Vec<Row<'a, HealthCheck>>,
+    services: Vec<Row<NodeService>>,
+    checks: Vec<Row<HealthCheck>>,
 }
 
 /// Stored row with the name of its tag list. These endpoints return an empty tag list as `null` and
 /// all other empty lists as `[]`, as in Consul.
 #[derive(Debug)]
-struct Row<'a, T> {
-    row: &'a T,
+struct Row<T> {
+    row: Arc<T>,
     tags: &'static str,
 }
 
-impl<T: Serialize> Serialize for Row<'_, T> {
+impl<T: Serialize> Serialize for Row<T> {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut value = serde_json::to_value(self.row).map_err(serde::ser::Error::custom)?;
+        let mut value = serde_json::to_value(&*self.row).map_err(serde::ser::Error::custom)?;
         if let Some(tags) =
             value.get_mut(self.tags).filter(|tags| tags.as_array().is_some_and(Vec::is_empty))
         {
@@ -211,7 +212,7 @@ impl<T: Serialize> Serialize for Row<'_, T> {
 
 /// Returns the nodes that the caller can read, with their services and checks.
 fn nodes<'a>(view: &'a View, caller: &Caller, filter: Option<&Filter>) -> Vec<Dump<'a>> {
-    let wanted = |node: &'a std::sync::Arc<Node>| {
+    let wanted = |node: &'a Arc<Node>| {
         let dump = dump(view, caller, node)?;
         filter.is_none_or(|filter| filter.matches(&DumpRow(node, &dump))).then_some(dump)
     };
@@ -229,9 +230,9 @@ impl filter::Row for DumpRow<'_> {
             Some(("Services", [])) => test(list(services.len())),
             Some(("Checks", [])) => test(list(checks.len())),
             Some(("Services", rest)) => {
-                services.iter().any(|it| NodeServiceRow(it.row).any(rest, test))
+                services.iter().any(|it| NodeServiceRow(&it.row).any(rest, test))
             }
-            Some(("Checks", rest)) => checks.iter().any(|it| CheckRow(it.row).any(rest, test)),
+            Some(("Checks", rest)) => checks.iter().any(|it| CheckRow(&it.row).any(rest, test)),
             _ => NodeRow(node).any(path, test),
         }
     }
@@ -253,7 +254,11 @@ fn dump<'a>(view: &'a View, caller: &Caller, node: &'a Node) -> Option<Dump<'a>>
         address: &node.address,
         tagged_addresses: &node.tagged_addresses,
         meta: &node.meta,
-        services: services.map(|instance| Row { row: &*instance.service, tags: "Tags" }).collect(),
-        checks: checks.map(|check| Row { row: &**check, tags: "ServiceTags" }).collect(),
+        services: services
+            .map(|instance| Row { row: Arc::clone(&instance.service), tags: "Tags" })
+            .collect(),
+        checks: checks
+            .map(|check| Row { row: shown_check(caller, check), tags: "ServiceTags" })
+            .collect(),
     })
 }

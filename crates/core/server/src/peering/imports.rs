@@ -273,7 +273,7 @@ fn undo_growth(rows: &mut Vec<CheckServiceNode>, stored: &[Arc<Instance>]) {
         Imported::bytes_of(&ImportedService { instances: vec![row.clone()], ..Default::default() })
     };
     let fitting = |new: CheckServiceNode| {
-        let old = stored.get(&(&*new.node.node, &*new.service.id))?.row();
+        let old = stored.get(&(&*new.node.node, &*new.service.id))?.stored_row();
         if bytes(&new) <= bytes(&old) {
             return Some(new);
         }

@@ -196,3 +196,31 @@ fn a_transaction_of_reads_cannot_probe_hidden_keys() {
     };
     assert!(response.errors[0].what.starts_with("Permission denied"), "{response:?}");
 }
+
+#[test]
+fn only_writers_of_a_check_see_the_secrets_in_its_definition() {
+    let mut fixture = fixture();
+    let definition = json!({"HTTP": "http://a/?key=hunter2", "Header": {"Key": ["hunter2"]}});
+    let check = json!({"CheckID": "web", "ServiceID": "web", "Definition": definition});
+    fixture.register(json!({"Node": "n1", "Address": "a", "Check": check})).expect("valid");
+    let (near, meta) = (model::NodeName::default, TextMap::new);
+    let of_checks = [
+        Query::NodeChecks { node: "n1".into() },
+        Query::NodeDump { node: "n1".into() },
+        Query::ServiceChecks { service: "web".into(), near: near(), meta: meta() },
+        Query::ChecksInState { state: "any".to_owned(), near: near(), meta: meta() },
+        Query::Txn { operations: vec![TxnRead::Check { node: "n1".into(), id: "web".into() }] },
+        Query::Ui(server::request::UiQuery::Nodes),
+    ];
+    let shows = |grants: &str, query: &Query| {
+        let text = format!("{:?}", read(&fixture, &caller(grants.split(' ')), query, "").0);
+        assert!(text.contains("http://a/"), "{text}");
+        text.contains("hunter2")
+    };
+    for query in &of_checks {
+        assert!(!shows("node:read:n1 service:read:web", query), "{query:?}");
+        assert!(shows("node:read:n1 service:write:web", query), "{query:?}");
+        assert!(shows("node:write:n1 service:read:web", query), "{query:?}");
+    }
+    assert!(!shows("node:write:n1 service:write:web", &crate::common::health("web", false)));
+}

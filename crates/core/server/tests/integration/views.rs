@@ -22,7 +22,7 @@ const SECRET: &str = "reader";
 /// Rules of the token. Everything else is allowed.
 const RULES: [&str; 4] = [
     "",
-    r#"node "n1" { policy = "deny" } key_prefix "ab" { policy = "deny" }"#,
+    r#"node "n2" { policy = "read" } service "db" { policy = "read" } node "n1" { policy = "deny" } key_prefix "ab" { policy = "deny" }"#,
     r#"service "db" { policy = "deny" } key "a" { policy = "deny" }"#,
     r#"service "web" { policy = "deny" } key_prefix "" { policy = "deny" }"#,
 ];
@@ -263,8 +263,8 @@ fn instance(node: usize, id: usize, kind: usize, variant: usize) -> Write {
     service["ID"] = json!(id);
     service["Port"] = json!(1 + variant % 5);
     service["Tags"] = json!([format!("t{}", variant % 2)]);
-    let check =
-        json!({"CheckID": id, "ServiceID": if variant == 5 { "" } else { &id }, "Status": status});
+    let check = json!({"CheckID": id, "ServiceID": if variant == 5 { "" } else { &id }, "Status": status,
+        "Definition": {"HTTP": if variant == 7 { "http://a/?key=1" } else { "" }}});
     Write::Register(from(json!({"Node": format!("n{node}"), "Address": "10.0.0.1",
         "NodeMeta": {"rack": (variant / 4).min(1).to_string()}, "Service": service, "Check": check})))
 }
