@@ -79,7 +79,9 @@ impl Datacenter {
     }
 
     fn manage(&self, method: &str, path: &str, body: &[u8]) -> Response {
-        self.servers[0].request_with_retry(method, &format!("/v1/{path}?token={ROOT}"), body)
+        let separator = if path.contains('?') { '&' } else { '?' };
+        let target = format!("/v1/{path}{separator}token={ROOT}");
+        self.servers[0].request_with_retry(method, &target, body)
     }
 
     fn put(&self, path: &str, body: &Value) -> Response {
