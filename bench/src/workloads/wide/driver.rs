@@ -134,9 +134,8 @@ impl<'a> Driver<'a> {
     /// Sends an untimed request, and keeps the ID of the object in its response.
     pub async fn request(&mut self, request: &str) -> Result<()> {
         self.request_with(request, "").await?;
-        if request != data::CHANGE
-            && self.response.len() < CREATED_BYTES_MAX
-            && let Ok(created @ Created { .. }) = serde_json::from_slice(&self.response)
+        if self.response.len() < CREATED_BYTES_MAX
+            && let Ok(created) = serde_json::from_slice(&self.response)
         {
             self.created = created;
         }

@@ -71,11 +71,11 @@ async fn measure(driver: &mut Driver<'_>, row: &Operation, time: Duration) -> Re
     let time_max = time * OVERTIME_FACTOR;
     while started.elapsed() < if costs.len() < SAMPLES_MIN { time_max } else { time } {
         driver.choose_input();
+        if row.follows_a_write() {
+            driver.request_with(data::CHANGE, "busy").await?;
+        }
         for request in row.preparation {
             driver.request(request).await.context("cannot prepare the operation")?;
-        }
-        if row.follows_a_write() {
-            driver.request(data::CHANGE).await?;
         }
         let before = driver.settled_cpu(Duration::ZERO).await?;
         let bytes = match row.action {

@@ -28,7 +28,7 @@ pub const ROWS: &[Operation] = &[
         "true",
     )
     .after(&[INTENTION]),
-    http("GET /v1/agent/connect/call?source=web&destination=svc-{few}", "svc-{few}").added(),
+    http("GET /v1/agent/connect/call?source=svc-1&destination=svc-{few}", "svc-{few}").added(),
     http(INTENTION, "true"),
     http("DELETE /v1/connect/intentions/exact?source=web&destination=other", "true").after(&[INTENTION]),
     http(WITH_ID, "ID"),

@@ -1,7 +1,7 @@
 //! Rows in which clients affect each other: writes while others wait for something else, reads
 //! while ACL objects change, and xDS.
 
-use super::acl::{POLICY, TOKEN};
+use super::acl::TOKEN;
 use super::discovery::REGISTER;
 use super::mesh::{ENTRY, INTENTION};
 use super::store::{KEY, SESSION};
@@ -9,13 +9,16 @@ use crate::workloads::wide::operation::Audience::{Proxies, Watchers};
 use crate::workloads::wide::operation::{Action, Operation, Record, dns, http};
 
 const NEW_TOKENS: &str = "while tokens are created";
+/// The management token sends these writes, so that they do not resolve the reader's token again.
+const OTHER_TOKEN: &str = "PUT /v1/acl/token?token={root} {}";
+const OTHER_POLICY: &str = r#"PUT /v1/acl/policy?token={root} {"Name": "p-{n}"}"#;
 const UPSTREAM: &str = r#"PUT /v1/catalog/register {"Node": "busy", "Address": "10.9.0.1", "Service": {"Kind": "connect-proxy", "Service": "busy-proxy", "Port": 1{n}, "Proxy": {"DestinationServiceName": "busy"}}}"#;
 
 pub const ROWS: &[Operation] = &[
-    http("GET /v1/kv/{key}", "{key}").after(&[TOKEN]).note(NEW_TOKENS),
-    http("GET /v1/health/service/svc-1", "svc-1").after(&[TOKEN]).note(NEW_TOKENS),
-    dns("svc-1.service.consul", Record::A, "").after(&[TOKEN]).note(NEW_TOKENS),
-    http("GET /v1/kv/{key}", "{key}").after(&[POLICY]).note("while policies are created"),
+    http("GET /v1/kv/{key}", "{key}").after(&[OTHER_TOKEN]).note(NEW_TOKENS),
+    http("GET /v1/health/service/svc-1", "svc-1").after(&[OTHER_TOKEN]).note(NEW_TOKENS),
+    dns("svc-1.service.consul", Record::A, "").after(&[OTHER_TOKEN]).note(NEW_TOKENS),
+    http("GET /v1/kv/{key}", "{key}").after(&[OTHER_POLICY]).note("while policies are created"),
     http(KEY, "true").among(Watchers("/v1/kv/{key}")),
     http(KEY, "true").among(Watchers("/v1/kv/{folder}?recurse")),
     http(TOKEN, "SecretID").among(Watchers("/v1/kv/{key}")),
