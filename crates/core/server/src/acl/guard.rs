@@ -1,12 +1,12 @@
 //! Resolution of tokens to permissions.
 //!
-//! Results are cached for the index of the ACL tables that they were computed from. Tokens with the
-//! same policies share an authorizer, whose number separates the cached responses of different
-//! permissions.
+//! A cached result is valid as long as the view has the same token, policies and roles, so the
+//! creation of other tokens does not affect it. Tokens with the same policies share an authorizer,
+//! whose number separates the cached responses of different permissions.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock};
 
 use acl::{Authorizer, Level, Resource, Rules, Syntax};
 use model::agentless::{SESSION_NODE, SESSION_NODE_PREFIX};
@@ -23,8 +23,8 @@ use super::{not_bootstrapped, not_found, templates};
 use crate::limits::{CALLER_BYTES_DEFAULT, CALLERS_MAX, TOKEN_RULES};
 use crate::request::{ErrorKind, RequestError};
 
-/// Tables that determine the permissions of a token.
-const TABLES: &[Table] = &[Table::AclTokens, Table::AclPolicies, Table::AclRoles];
+/// Tables that determine the permissions of a token, besides the token itself.
+const RULE_TABLES: &[Table] = &[Table::AclPolicies, Table::AclRoles];
 
 /// Settings of the ACL system.
 #[derive(Clone, Debug)]
@@ -59,7 +59,7 @@ impl AclSettings {
 #[derive(Debug)]
 struct Scope {
     number: u64,
-    /// Digest of the policies. Unlike the number, it outlasts changes of other ACL objects.
+    /// Digest of the policies. Unlike the number, it outlasts the removal from the cache.
     digest: Vec<u8>,
     rules: Arc<Compiled>,
     /// Policy names in the order of the authorizer's policies.
@@ -335,18 +335,69 @@ impl Caller {
     }
 }
 
+/// State from which a token is resolved.
+#[derive(Clone, Copy)]
+struct Basis<'a> {
+    /// `None` if the token is not in the state. It may then be a remote one.
+    stored: Option<&'a Arc<AclToken>>,
+    /// Index of [`RULE_TABLES`].
+    rules_index: u64,
+}
+
+impl<'a> Basis<'a> {
+    fn of(view: &'a View, secret: &Token) -> Self {
+        let rules_index = view.index_of(Source::Tables(RULE_TABLES));
+        Self { stored: view.acl_token_by_secret(secret), rules_index }
+    }
+}
+
+/// Resolved token with its [`Basis`].
+struct CachedToken {
+    known: ResolvedToken,
+    is_stored: bool,
+    rules_index: u64,
+}
+
+impl CachedToken {
+    /// Each change of a token replaces its row. The cache keeps the old row alive, so the new one
+    /// cannot have the same address.
+    fn is_valid(&self, basis: Basis<'_>) -> bool {
+        let stored = self.known.token.as_ref().filter(|_| self.is_stored);
+        self.rules_index == basis.rules_index
+            && stored.map(Arc::as_ptr) == basis.stored.map(Arc::as_ptr)
+    }
+}
+
 #[derive(Default)]
 struct Cache {
-    /// Index of the ACL tables in the views that the entries were computed from. Other views cannot
-    /// use them.
-    index: u64,
     /// Number of results from the primary datacenter so far.
     remote_updates: u64,
-    by_secret: HashMap<Token, ResolvedToken>,
+    by_secret: HashMap<Token, CachedToken>,
+    /// Permissions by the text of their policies, so an entry is never outdated.
     by_policies: HashMap<String, Arc<Scope>>,
     /// Memory of `by_policies`.
     rules_bytes: usize,
 }
+
+impl Cache {
+    /// Removes deleted tokens and unused permissions before a map grows. The next removal comes
+    /// after as many insertions as entries remain.
+    fn remove_unused(&mut self) {
+        if self.by_secret.len() == self.by_secret.capacity() {
+            let is_in_use = |token: &Arc<AclToken>| Arc::strong_count(token) > 1;
+            self.by_secret.retain(|_, it| it.known.token.as_ref().is_none_or(is_in_use));
+            self.by_secret.reserve(self.by_secret.len());
+        }
+        if self.by_policies.len() == self.by_policies.capacity() {
+            self.by_policies.retain(|_, scope| Arc::strong_count(scope) > 1);
+            self.by_policies.reserve(self.by_policies.len());
+            self.rules_bytes = self.by_policies.values().map(|scope| scope.rules.bytes()).sum();
+        }
+    }
+}
+
+/// Secret of the requests that have none.
+static ANONYMOUS: LazyLock<Token> = LazyLock::new(|| Token::new(ANONYMOUS_SECRET));
 
 /// Token resolver of a server.
 pub struct Guard {
@@ -412,19 +463,18 @@ impl Guard {
         if !self.settings.enabled || secret.is_of_server() {
             return Ok(Caller::everything());
         }
-        let index = view.index_of(Source::Tables(TABLES));
+        let secret = if secret.secret().is_empty() { &*ANONYMOUS } else { secret };
+        let basis = Basis::of(view, secret);
         let (cached, remote_updates) = {
             let cache = self.cache.read();
-            (
-                cache.by_secret.get(secret).filter(|_| cache.index == index).cloned(),
-                cache.remote_updates,
-            )
+            let valid = cache.by_secret.get(secret).filter(|it| it.is_valid(basis));
+            (valid.map(|it| it.known.clone()), cache.remote_updates)
         };
         let known = match cached {
             Some(known) => known,
             None => {
                 on_miss();
-                self.find(view, secret, index, remote_updates)?
+                self.find(view, secret, basis, remote_updates)?
             }
         };
         if known.token.as_ref().is_some_and(|token| token.is_expired(now)) {
@@ -451,9 +501,6 @@ impl Guard {
         let mut cache = self.cache.write();
         cache.remote_updates += 1;
         cache.by_secret.remove(secret);
-        if *secret == Token::new(ANONYMOUS_SECRET) {
-            cache.by_secret.remove(&Token::default());
-        }
     }
 
     /// Extends the lifetime of a cached token because the primary datacenter is unreachable.
@@ -463,35 +510,27 @@ impl Guard {
         }
     }
 
-    /// Resolves a token, and caches the result unless the ACL tables or the remote tokens have
-    /// changed meanwhile.
+    /// Resolves a token, and caches the result unless the remote tokens have changed meanwhile.
     fn find(
         &self,
         view: &View,
         secret: &Token,
-        index: u64,
+        basis: Basis<'_>,
         remote_updates: u64,
     ) -> Result<ResolvedToken, RequestError> {
-        let anonymous = Token::new(ANONYMOUS_SECRET);
-        let is_anonymous = secret.secret().is_empty() || *secret == anonymous;
-        let effective_secret = if is_anonymous { &anonymous } else { secret };
-        let token = view
-            .acl_token_by_secret(effective_secret)
-            .cloned()
-            .or_else(|| self.remote_tokens.token(effective_secret));
-        if token.is_none() && !is_anonymous {
+        let token = basis.stored.cloned().or_else(|| self.remote_tokens.token(secret));
+        if token.is_none() && *secret != *ANONYMOUS {
             let is_bootstrapped = !self.settings.is_primary || view.acl_bootstrap_index() != 0;
             return Err(if is_bootstrapped { not_found() } else { not_bootstrapped() });
         }
         let policies = Policies::of(view, token.as_deref(), &self.settings.datacenter)?;
         let mut cache = self.cache.write();
-        if cache.index < index
-            || cache.by_secret.len() >= CALLERS_MAX
+        cache.remove_unused();
+        if cache.by_secret.len() >= CALLERS_MAX
             || cache.rules_bytes > self.cache_bytes_max
                 && !cache.by_policies.contains_key(&policies.key)
         {
             cache.rules_bytes = 0;
-            cache.index = cache.index.max(index);
             cache.by_secret.clear();
             cache.by_policies.clear();
         }
@@ -505,8 +544,10 @@ impl Guard {
         };
         cache.by_policies.insert(policies.key, Arc::clone(&scope));
         let known = ResolvedToken { scope, token };
-        if (cache.index, cache.remote_updates) == (index, remote_updates) {
-            cache.by_secret.insert(secret.clone(), known.clone());
+        if cache.remote_updates == remote_updates {
+            let (is_stored, rules_index) = (basis.stored.is_some(), basis.rules_index);
+            let cached = CachedToken { known: known.clone(), is_stored, rules_index };
+            cache.by_secret.insert(secret.clone(), cached);
         }
         Ok(known)
     }
@@ -667,10 +708,9 @@ mod tests {
         let guard = Guard::new(AclSettings { enabled: true, ..AclSettings::off() });
         let view = state::Store::new().reader().view();
         let secret = Token::new("remote");
-        let index = view.index_of(Source::Tables(TABLES));
         let before = guard.cache.read().remote_updates;
         guard.insert_remote_token(&secret, Some(Arc::default()), Timestamp::default());
-        guard.find(&view, &secret, index, before).expect("known");
+        guard.find(&view, &secret, Basis::of(&view, &secret), before).expect("known");
         assert!(guard.cache.read().by_secret.is_empty());
     }
 }

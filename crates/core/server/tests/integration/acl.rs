@@ -536,17 +536,91 @@ fn the_first_token_does_not_share_the_results_of_servers() {
 }
 
 #[test]
-fn tokens_share_their_permissions_until_the_acl_tables_change() {
+fn other_acl_objects_do_not_cost_a_token_its_cached_permissions() {
+    thread_local!(static MISSES: std::cell::Cell<u32> = const { std::cell::Cell::new(0) });
     let mut world = World::new();
-    let scope = |world: &World, secret: &str| world.caller(secret, NOW).expect("known").scope();
-    for _ in 0..2 {
-        let first = scope(&world, "");
-        assert_ne!(scope(&world, ROOT), first);
-        assert_eq!(scope(&world, ANONYMOUS_SECRET), first);
+    let secret = world.token_with("web", r#"key_prefix "web/" { policy = "read" }"#, 0);
+    let scope = |world: &World, secret: &str| {
+        let (view, count) = (world.fixture.reader.load(), || MISSES.set(MISSES.get() + 1));
+        world
+            .guard
+            .caller_noting_miss(&view, &Token::new(secret), NOW, count)
+            .expect("known")
+            .scope()
+    };
+    let first = scope(&world, &secret);
+    assert_ne!(scope(&world, ROOT), first);
+    assert_eq!(scope(&world, ANONYMOUS_SECRET), scope(&world, ""));
+    MISSES.set(0);
+    for _ in 0..20 {
         let token = AclToken::default();
         world.change(ROOT, &AclWrite::CreateToken { token, ttl: 0 }).expect("a token");
-        assert_ne!(scope(&world, ""), first, "old entries are dropped");
+        assert_eq!(scope(&world, &secret), first);
     }
+    assert_eq!(MISSES.get(), 0);
+    world.token_with("other", r#"acl = "read""#, 0);
+    assert_eq!(scope(&world, &secret), first, "the rules are not compiled again");
+}
+
+proptest::proptest! {
+    #![proptest_config(proptest::test_runner::Config::with_cases(48))]
+    #[test]
+    fn cached_permissions_equal_fresh_ones(
+        changes in proptest::collection::vec([0..7_usize, 0..3_usize, 0..3_usize], 1..40),
+    ) {
+        use state::AclCommand;
+        let mut world = World::new();
+        let id = |kind: u8, number: usize| format!("3333333{kind}-0000-4000-8000-{number:012}");
+        let link = |kind, number| vec![AclLink { id: id(kind, number), name: String::new() }];
+        let mut views = Vec::new();
+        for [kind, a, b] in changes {
+            let command = match kind {
+                0 => {
+                    let rules = format!(r#"key "{b}" {{ policy = "read" }}"#);
+                    AclCommand::PutPolicy(Box::new(AclPolicy { id: id(0, a), name: format!("p{a}"), rules, ..AclPolicy::default() }))
+                }
+                1 => AclCommand::PutRole(Box::new(AclRole { id: id(1, a), name: format!("r{a}"), policies: link(0, b), ..AclRole::default() })),
+                2 | 3 => {
+                    let (policies, roles) = if kind == 2 { (link(0, b), vec![]) } else { (vec![], link(1, b)) };
+                    let (accessor_id, secret_id) = (id(2, a), Token::new(id(3, a)));
+                    AclCommand::PutToken(Box::new(AclToken { accessor_id, secret_id, policies, roles, ..AclToken::default() }))
+                }
+                4 => AclCommand::DeletePolicy(id(0, a)),
+                5 => AclCommand::DeleteRole(id(1, a)),
+                _ => AclCommand::DeleteTokens(vec![id(2, a)]),
+            };
+            world.fixture.apply(&Command::Acl(command).encode());
+            views.push(world.fixture.reader.view());
+            // A slow request can still have an older view.
+            for view in [&views[views.len() / 2], &views[views.len() - 1]] {
+                let fresh = Guard::new(world.guard.settings().clone());
+                for secret in (0..3).map(|number| Token::new(id(3, number))) {
+                    let [cached, fresh] = [&world.guard, &fresh].map(|guard| {
+                        let caller = guard.caller(view, &secret, NOW).map_err(|error| error.message);
+                        caller.map(|it| (it.rules().to_vec(), it.token().map(Arc::as_ptr)))
+                    });
+                    proptest::prop_assert_eq!(cached, fresh);
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn the_cache_frees_deleted_tokens() {
+    let mut world = World::new();
+    let mut rows = Vec::new();
+    for number in 0..200 {
+        let secret = world.token_with(&format!("p{number}"), r#"acl = "read""#, 0);
+        let caller = world.caller(&secret, NOW).expect("known");
+        rows.extend(caller.token().map(Arc::downgrade));
+        world.apply(&Command::Acl(state::AclCommand::DeleteTokens(vec![
+            caller.accessor().to_owned(),
+        ])));
+        assert!(world.caller(&secret, NOW).is_err());
+    }
+    let kept = rows.iter().filter(|it| it.strong_count() > 0).count();
+    assert!(kept < 20, "{kept} tokens are still in memory");
 }
 
 #[test]
