@@ -378,6 +378,35 @@ fn configured_limits_of_http_are_enforced() {
 }
 
 #[test]
+fn the_documented_limits_of_queries_can_be_reached() {
+    let agent = Agent::start(&Program::ours(), &["-dev", "-node=n1"]);
+    agent.wait_for_leader();
+    put(&agent, "/v1/catalog/register", &json!({"Node": "far", "Address": "10.0.0.1"}));
+    let get = |path: String| {
+        let response = agent.request("GET", &path, b"").expect("a response");
+        (response.status, String::from_utf8_lossy(&response.body).into_owned())
+    };
+    let matching = |count: usize| {
+        let names: String = (0..count).map(|it| format!("&name=service-{it:060}")).collect();
+        get(format!("/v1/connect/intentions/match?by=destination&stale&dc=dc1{names}"))
+    };
+    let (status, body) = matching(1000);
+    assert_eq!((status, body.matches("service-").count()), (200, 1000));
+    assert!(matching(1001).1.contains("the list of names"));
+
+    let filtered = |bytes: usize| {
+        let start = "Node==x or ".repeat(5900);
+        let filter = format!("{start}{:>width$}", "Node==far", width = bytes - start.len());
+        let encoded: String = filter.bytes().map(|byte| format!("%{byte:02X}")).collect();
+        get(format!("/v1/catalog/nodes?filter={encoded}"))
+    };
+    let (status, body) = filtered(64 * 1024);
+    assert!(status == 200 && body.contains("far") && !body.contains("n1"), "{status} {body}");
+    let (status, body) = filtered(64 * 1024 + 1);
+    assert!(status != 200 && body.contains("65536"), "{status} {body}");
+}
+
+#[test]
 fn a_deregistration_for_a_peer_removes_no_local_node() {
     let (agent, _dir) = guarded();
     token(&agent, "any", "");

@@ -73,12 +73,13 @@ fn item_starts(body: &[u8]) -> impl Iterator<Item = u8> {
 
 /// Returns the memory of the request line and the headers, with the copies of the former.
 pub(crate) fn head_bytes(head: &http::request::Parts) -> usize {
-    let target = head.uri.path_and_query().map_or(0, |it| it.as_str().len());
+    let query = crate::listener::long_query::query_of(&head.uri, &head.extensions);
+    let target = head.uri.path().len() + query.len();
     let fields = head
         .headers
         .iter()
         .map(|(name, value)| name.as_str().len() + value.len() + 2 * FIELD_BYTES);
-    let pairs = head.uri.query().map_or(0, |query| query.matches(['&', ';']).count());
+    let pairs = query.matches(['&', ';']).count();
     target * CONTENT_COPIES + pairs * FIELD_BYTES + fields.sum::<usize>()
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use server::limits::{WAIT_DEFAULT, WAIT_MAX};
+use server::limits::{MATCHED_NAMES, WAIT_DEFAULT, WAIT_MAX};
 
 /// Maximum size of a key's value in bytes (configurable with `limits.kv_max_value_size`).
 pub const KV_VALUE_BYTES_MAX: usize = 512 * 1024;
@@ -112,8 +112,8 @@ pub const TRAFFIC_CACHE_TIME: Duration = Duration::from_secs(5);
 pub const GZIP_BYTES_MIN: usize = 1024;
 /// Maximum size of a body that is compressed on the connection's thread, in bytes.
 pub const GZIP_INLINE_BYTES_MAX: usize = 64 * 1024;
-/// Maximum number of pairs in a query string.
-pub const QUERY_PAIRS_MAX: usize = 1000;
+/// Maximum number of pairs in a query string: the longest list, and any other parameters.
+pub const QUERY_PAIRS_MAX: usize = MATCHED_NAMES.max as usize + 100;
 
 /// Maximum number of rows in a change stream, which stores the names of all rows.
 pub const STREAM_ROWS_MAX: usize = 100_000;

@@ -27,6 +27,7 @@ use super::authorize::Access;
 use super::escape::encode_path;
 use super::extract::{Call, Client};
 use super::forwarding::Forwarding;
+use super::listener::long_query::{LongQuery, query_of};
 use super::migration::forward;
 use super::path::{Path, is_clean, is_literal, resolve_path, shortest};
 use super::properties::{Priority, Suffix};
@@ -52,8 +53,11 @@ impl Api {
                 let state = Arc::clone(&state);
                 let (mut head, body) = request.into_parts();
                 // A blocking query must not keep the router's copy of its path.
-                let client: Client =
-                    std::mem::take(&mut head.extensions).remove().unwrap_or_default();
+                let mut extensions = std::mem::take(&mut head.extensions);
+                let client: Client = extensions.remove().unwrap_or_default();
+                if let Some(query) = extensions.remove::<LongQuery>() {
+                    head.extensions.insert(query);
+                }
                 // Boxed, because the router would move the large future several times.
                 async move { Ok::<_, Infallible>(serve(&state, &client, &head, body, route).await) }
                     .boxed()
@@ -158,14 +162,14 @@ pub(crate) fn is_system(head: &Parts) -> bool {
     let route = Route::find(head.uri.path().as_bytes());
     route.and_then(|(route, _)| route.endpoint(&head.method)).is_some_and(|endpoint| {
         endpoint.priority != Priority::Normal
-            && Query::parse(head.uri.query().unwrap_or_default())
+            && Query::parse(query_of(&head.uri, &head.extensions))
                 .is_ok_and(|query| endpoint.priority.is_system(&query))
     })
 }
 
 /// Redirects a request to an encoded path, with its query string.
 fn redirect_to(path: String, head: &Parts) -> Response {
-    redirect(&head.method, path, head.uri.query().unwrap_or_default())
+    redirect(&head.method, path, query_of(&head.uri, &head.extensions))
 }
 
 impl Route {
@@ -233,7 +237,7 @@ async fn serve_route(
     route: &'static Route,
     path_suffix: &[u8],
 ) -> Response {
-    let query = match Query::parse(head.uri.query().unwrap_or_default()) {
+    let query = match Query::parse(query_of(&head.uri, &head.extensions)) {
         Ok(query) => query,
         Err(error) => {
             let failure = Failure::bad_request(format!("Bad request: {error}"));

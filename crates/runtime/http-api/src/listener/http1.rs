@@ -80,11 +80,14 @@ impl Server {
         memory: Option<&Arc<ConnectionMemory>>,
     ) -> hyper::Result<()> {
         let heads = self.unverified(peer).open(Class::Request);
-        let (stream, progress) = Escaping::new(stream, received, heads);
+        let (stream, progress) = Escaping::new(stream, received, heads, self.head_bytes());
         let progress = &progress;
         // Each poll locks the token, so each connection has its own.
         let stop = &self.stop.child_token();
-        let service = service_fn(move |request: Request<Incoming>| {
+        let service = service_fn(move |mut request: Request<Incoming>| {
+            if progress.has_large_head() {
+                progress.withheld.lock().complete(&mut request);
+            }
             progress.report_body(request.body().size_hint().exact());
             let blocks = is_blocking(&request);
             progress.delay_end(if !blocks {

@@ -2,6 +2,7 @@
 
 mod http1;
 mod http2;
+pub(crate) mod long_query;
 mod raw_target;
 
 use std::io;
@@ -345,7 +346,7 @@ fn without_body(mut response: Response) -> Response {
 fn is_blocking<T>(request: &Request<T>) -> bool {
     let waits = |pair: &str| matches!(pair.split_once('='), Some(("index" | "hash", value)) if !matches!(value, "" | "0"));
     request.method().is_safe()
-        && request.uri().query().is_some_and(|query| query.split('&').any(waits))
+        && long_query::query_of(request.uri(), request.extensions()).split('&').any(waits)
 }
 
 /// Copies the target and the headers out of the read buffer of the HTTP library, which can then

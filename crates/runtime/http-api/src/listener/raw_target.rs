@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep};
 
+use super::long_query::Withheld;
 use crate::limits::{READ_AHEAD_BYTES, READ_BYTES_MAX};
 
 /// Values of [`Progress::body_length`] that the library does not accept as lengths.
@@ -41,6 +42,7 @@ pub(super) struct Progress {
     is_waiting: AtomicBool,
     end_delay: Mutex<EndDelay>,
     has_large_head: AtomicBool,
+    pub(super) withheld: Mutex<Withheld>,
 }
 
 /// Time for a request to finish after its input has ended.
@@ -168,12 +170,13 @@ pub(super) struct Escaping<S> {
     stream: S,
     part: Part,
     progress: Arc<Progress>,
-    /// Rest of an escape sequence that did not fit into the caller's buffer.
+    /// Escaped bytes that did not fit into the caller's buffer.
     escape: Bytes,
     /// Received bytes that were not passed on yet.
     held: Bytes,
     /// Bytes of the current head that were passed on.
     head_bytes: usize,
+    head_bytes_max: usize,
     memory: Reservation,
     /// True from a write that had to wait until the next complete flush.
     is_congested: bool,
@@ -184,12 +187,18 @@ pub(super) struct Escaping<S> {
 impl<S> Escaping<S> {
     /// Wraps a connection from which `received` was already read. The server must report each
     /// request to the [`Progress`].
-    pub(super) fn new(stream: S, received: Bytes, memory: Reservation) -> (Self, Arc<Progress>) {
+    pub(super) fn new(
+        stream: S,
+        received: Bytes,
+        memory: Reservation,
+        head_bytes_max: usize,
+    ) -> (Self, Arc<Progress>) {
         let shared = Arc::new(Progress {
             body_length: UNKNOWN.into(),
             is_waiting: false.into(),
             end_delay: Mutex::new(EndDelay::None),
             has_large_head: false.into(),
+            withheld: Mutex::default(),
         });
         let progress = Arc::clone(&shared);
         let escape = Bytes::new();
@@ -204,6 +213,7 @@ impl<S> Escaping<S> {
             escape,
             held,
             head_bytes,
+            head_bytes_max,
             memory,
             is_congested,
             end_timer: None,
@@ -242,6 +252,24 @@ impl<S> Escaping<S> {
             }
         }
         Ok(())
+    }
+
+    /// Returns the part of a read that the library gets. `in_target` has the size of the head before
+    /// the read, if the read has started within a target.
+    fn withhold<'a>(&mut self, read: &'a [u8], in_target: Option<usize>) -> &'a [u8] {
+        if in_target.is_none() && self.part != Part::Target {
+            return read;
+        }
+        let mut withheld = self.progress.withheld.lock();
+        let passed = in_target.map_or(read, |head_bytes| withheld.take(read, head_bytes));
+        if passed.is_empty() {
+            if let Some(bytes) = withheld.excess(self.head_bytes_max) {
+                self.escape = [&bytes, &*self.escape].concat().into();
+            }
+        } else if self.part == Part::Target {
+            withheld.observe(passed);
+        }
+        passed
     }
 
     fn pass_held(&mut self, buffer: &mut ReadBuf<'_>) {
@@ -322,13 +350,21 @@ impl<S: AsyncRead + Unpin> AsyncRead for Escaping<S> {
         }
         let mut limited = [MaybeUninit::uninit(); READ_BYTES_MAX];
         let mut limited = ReadBuf::uninit(&mut limited[..buffer.remaining().min(READ_BYTES_MAX)]);
-        ready!(this.poll_escaped(cx, &mut limited))?;
-        if limited.filled().is_empty() {
-            ready!(this.poll_end(cx));
+        loop {
+            let in_target = (this.part == Part::Target).then_some(this.head_bytes);
+            ready!(this.poll_escaped(cx, &mut limited))?;
+            let read = limited.filled();
+            if read.is_empty() {
+                return this.poll_end(cx).map(Ok);
+            }
+            this.charge(read.len())?;
+            let passed = this.withhold(read, in_target);
+            if !passed.is_empty() {
+                buffer.put_slice(passed);
+                return Poll::Ready(Ok(()));
+            }
+            limited.clear();
         }
-        this.charge(limited.filled().len())?;
-        buffer.put_slice(limited.filled());
-        Poll::Ready(Ok(()))
     }
 }
 

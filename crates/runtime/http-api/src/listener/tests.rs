@@ -286,6 +286,29 @@ async fn raw_characters_are_escaped_in_targets_and_nowhere_else() {
 }
 
 #[tokio::test]
+async fn a_query_string_can_be_longer_than_a_uri() {
+    let echo = |request: Request<Body>| async move {
+        format!("[{}]", long_query::query_of(request.uri(), request.extensions()))
+    };
+    let numbers = Vec::from_iter((0..20_000).map(|number| number.to_string())).join("<");
+    for (query, capacity) in
+        [(numbers.clone(), 1001), (numbers, 1 << 20), ("%22".repeat(65_536), 4096)]
+    {
+        let requests = format!("GET /?a HTTP/1.1\r\n\r\nGET /x?{query} HTTP/1.1\r\nX: ?\r\n\r\n");
+        let text = through_pipe(Router::new().fallback(echo), capacity, &requests).await;
+        assert!(
+            text.contains("[a]") && text.ends_with(&format!("[{}]", query.replace('<', "%3C")))
+        );
+    }
+    // Neither a path nor an excess is cut.
+    for target in [format!("/{}", "a".repeat(70_000)), format!("/?{}", "a".repeat(200_000))] {
+        let request = format!("GET {target} HTTP/1.1\r\n\r\n");
+        let text = through_pipe(Router::new().fallback(echo), 1 << 20, &request).await;
+        assert!(["HTTP/1.1 414", "HTTP/1.1 431"].contains(&&text[..12]), "{}", &text[..12]);
+    }
+}
+
+#[tokio::test]
 async fn a_bare_line_feed_in_a_trailer_cannot_smuggle_a_request() {
     let echo = |uri: Uri, _: String| async move { format!("[{uri}]") };
     let smuggled = "GET /smuggled HTTP/1.1\r\nConnection: close\r\n\r\n";
