@@ -246,15 +246,19 @@ pub fn resolve(
 
 /// Returns the IDs of the shared entries that a caller sees in a list, in lower case.
 #[must_use]
-pub fn listed_ids(view: &View, caller: &Caller, list: List) -> BTreeSet<String> {
+pub fn listed_ids(
+    view: &View,
+    (caller, origin): (&Caller, &Origin),
+    list: List,
+) -> BTreeSet<String> {
     match list {
         List::Services => view
-            .shared_instances()
+            .shared_instances_of_address(origin.listed_address())
             .filter(|it| can_read(caller, &it.node.node, &it.service.service))
             .map(|it| it.service.id.to_lowercase())
             .collect(),
         List::Checks => view
-            .shared_checks()
+            .shared_checks_of_address(origin.listed_address())
             .filter(|it| can_read(caller, &it.node, &it.service_name))
             .map(|it| it.check_id.to_lowercase())
             .collect(),

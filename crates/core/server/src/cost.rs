@@ -144,6 +144,7 @@ pub(crate) fn check_query(query: &Query) -> Result<(), Excess> {
         | Query::ServiceChecks { .. }
         | Query::ChecksInState { .. }
         | Query::NodeDump { .. }
+        | Query::Shared { .. }
         | Query::NodesByAddress { .. }
         | Query::ServicesByAddress { .. }
         | Query::Session { .. }

@@ -84,6 +84,7 @@ pub use snapshot::Snapshot;
 pub use source::{Source, Table};
 pub use standby::Standby;
 pub use store::{Reader, Retired, Store};
+pub use tables::CatalogCounts;
 pub use tables::INITIAL_TOKEN_DESCRIPTION;
 pub use tables::Imported;
 pub use view::{HistoryError, NameList, RowSet, RowSource, Seek, StoredRow, View};

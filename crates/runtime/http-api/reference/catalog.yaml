@@ -21,7 +21,7 @@ endpoints:
     node-meta: '**Concord only.** `KEY:VALUE` that is added to `NodeMeta`; can be repeated.'
   permission: '`node:write` to create or change the node, and `service:write` for the service'
   about: |-
-    Use this endpoint for machines without an agent, such as a managed database. Checks that you register here are not run, unless you enable [external checks](../../guides/agentless.md#external-nodes).
+    Use this endpoint for machines without an agent, such as a managed database. Checks that you register here are not run, unless you enable [external checks](../../guides/agentless.md#external-nodes). A registration that changes nothing causes no Raft write, so you can repeat it often.
 
     > [!WARNING]
     > An agent owns its node's catalog entries. It removes any service that you add to that node through the catalog, and restores any service that you remove. [Register services with the agent](agent-services.md) instead.

@@ -66,10 +66,10 @@ impl Server {
             }),
             Request::UnusableIds(origin, list) => {
                 let caller = failed(self.caller(token))?;
-                let count = listed_ids(&self.raft.reader().load(), &caller, *list).len();
+                let count = listed_ids(&self.raft.reader().load(), (&caller, origin), *list).len();
                 let find = async {
                     let view = self.raft.reader().view();
-                    let mut ids = listed_ids(&view, &caller, *list);
+                    let mut ids = listed_ids(&view, (&caller, origin), *list);
                     // The lock is taken for each ID, so that heartbeats do not wait for the list.
                     ids.retain(|id| {
                         !self.schedule.with_scheduler(term, |scheduler| {

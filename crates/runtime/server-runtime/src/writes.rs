@@ -116,8 +116,10 @@ impl Server {
             let changed = Box::pin(self.change_vault(token, write, change)).await;
             return changed.map_or_else(Attempt::from, |response| Attempt::Done(Ok(response)));
         }
-        // A new leader must know all tokens and revocations before it checks one.
-        if self.guard.settings().enabled
+        // A new leader must know all tokens and revocations before it checks one. It must also know
+        // the catalog before it finds that a registration changes nothing.
+        if (self.guard.settings().enabled
+            || matches!(write, Write::Register(_) | Write::RegisterAll(_)))
             && !self.raft.is_ready_to_read(Consistency::Default)
             && let Err(error) = Box::pin(self.raft.ready_to_read(Consistency::Default)).await
         {

@@ -28,7 +28,7 @@ pub enum Request {
 }
 
 /// List of the agent API.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum List {
     /// `/v1/agent/services`.
     Services,
@@ -67,6 +67,12 @@ pub struct Origin {
 }
 
 impl Origin {
+    /// Returns the address or node whose entries the lists of the agent API contain.
+    #[must_use]
+    pub fn listed_address(&self) -> &str {
+        if self.selected.is_empty() { &self.caller } else { &self.selected }
+    }
+
     /// Returns whether the selection includes an instance with this node and address.
     #[must_use]
     pub fn selects(&self, node: &str, address: &str) -> bool {

@@ -58,6 +58,7 @@ pub fn check_query(caller: &Caller, query: &Query) -> Result<(), RequestError> {
         | Query::ServiceChecks { .. }
         | Query::ChecksInState { .. }
         | Query::NodeDump { .. }
+        | Query::Shared { .. }
         | Query::MeshNodes { .. }
         | Query::MeshHealth { .. }
         | Query::IngressHealth { .. }

@@ -214,7 +214,10 @@ pub(crate) fn hides_rows(
         }
         (Query::Sessions, _) => hides(Resource::Session, List::NodesWithSessions),
         (
-            Query::NodesByAddress { .. } | Query::ServicesByAddress { .. } | Query::Imported { .. },
+            Query::NodesByAddress { .. }
+            | Query::ServicesByAddress { .. }
+            | Query::Shared { .. }
+            | Query::Imported { .. },
             _,
         ) => false,
         (Query::Coordinates { .. }, _) => hides(Node, List::NodesWithCoordinates),

@@ -1,6 +1,6 @@
 //! Autopilot configuration, and the number of registered objects.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use model::reserved::SERVERS;
 use model::{AutopilotChange, AutopilotConfig, ServiceUsage};
@@ -31,29 +31,18 @@ pub fn config(view: &View) -> AutopilotConfig {
 /// Returns the number of registered objects.
 #[must_use]
 pub fn usage(view: &View) -> ServiceUsage {
-    let mut usage = ServiceUsage {
-        nodes: view.nodes().count() as u64,
-        connect_service_instances: KINDS
-            .iter()
-            .map(|kind| ((*kind).to_owned(), 0))
-            .collect::<BTreeMap<_, _>>(),
-        ..ServiceUsage::default()
-    };
-    let mut names = BTreeSet::new();
-    for instance in view.instances() {
-        let service = &instance.service;
-        usage.service_instances += 1;
-        names.insert(service.service.to_lowercase());
-        let is_native = service.is_native();
-        if is_native {
-            *usage.connect_service_instances.entry("connect-native".to_owned()).or_default() += 1;
-        }
-        if !service.kind.is_empty() {
-            *usage.connect_service_instances.entry(service.kind.to_string()).or_default() += 1;
-        } else if service.service != SERVERS.into() {
-            usage.billable_service_instances += 1;
-        }
+    let counts = view.catalog_counts();
+    let mut by_kind = BTreeMap::from(KINDS.map(|kind| (kind.to_owned(), 0)));
+    by_kind.extend(counts.instances_by_kind);
+    *by_kind.entry("connect-native".to_owned()).or_default() += counts.native_instances;
+    let ordinary = by_kind.remove("").unwrap_or(0);
+    let servers = view.instances_of(SERVERS).filter(|it| it.service.kind.is_empty());
+    let servers = servers.filter(|it| it.service.service == SERVERS.into());
+    ServiceUsage {
+        nodes: counts.nodes,
+        services: counts.services,
+        service_instances: counts.instances,
+        connect_service_instances: by_kind,
+        billable_service_instances: ordinary - servers.count() as u64,
     }
-    usage.services = names.len() as u64;
-    usage
 }

@@ -14,6 +14,7 @@ mod matching;
 mod page;
 mod prepared_query;
 mod session;
+mod shared;
 mod txn;
 mod ui;
 mod write_context;
@@ -99,6 +100,7 @@ pub fn source(query: &Query, is_filtered: bool) -> Dependency<'_> {
         }
         Query::AllHealth { .. }
         | Query::NodeDump { .. }
+        | Query::Shared { .. }
         | Query::Ui(
             UiQuery::Services
             | UiQuery::Nodes
@@ -201,6 +203,7 @@ pub fn parse_filter(query: &Query, text: &str) -> Result<Option<Filter>, Request
         }
         Query::KvGet { .. } | Query::KvList { .. } => return Ok(None),
         Query::KvKeys { .. } | Query::KvLocked { .. } => return Ok(None),
+        Query::Shared { .. } => return Ok(None),
         Query::NodeDump { .. } | Query::NodesByAddress { .. } | Query::ServicesByAddress { .. } => {
             return Ok(None);
         }
@@ -310,6 +313,7 @@ fn rows(
             limit: usize::MAX,
         }
         .collect(view, view.checks_on(node)),
+        Query::Shared { list, address, ids } => shared::rows(view, *list, address, ids),
         Query::NodeDump { node } => catalog::node_dump(view, node),
         Query::NodesByAddress { address } => catalog::nodes_by_address(view, address),
         Query::ServicesByAddress { address } => catalog::services_by_address(view, address),
@@ -582,7 +586,17 @@ pub fn prepare_command(
         return Ok(Prepared::Respond(Response::Written(true)));
     }
     let (encoded, cost) = cost::admit_with_cost(view, caller, command, quota)?;
-    Ok(Prepared::Propose(encoded, cost))
+    // Programs such as consul-esm and Registrator repeat their registrations.
+    let is_unchanged = match command {
+        Command::Register(registration) => view.has_registration(registration),
+        Command::RegisterAll(all) => all.iter().all(|it| view.has_registration(it)),
+        _ => false,
+    };
+    Ok(if is_unchanged {
+        Prepared::Respond(Response::Written(true))
+    } else {
+        Prepared::Propose(encoded, cost)
+    })
 }
 
 /// Returns the response to a write from the outcome of its command.

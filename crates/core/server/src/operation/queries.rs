@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use connect_ca::PrimaryRoots;
+use model::agentless::List;
 use model::entry::LocalityPreference;
 use model::history::{HistoryPage, HistoryQuery};
 use model::{
@@ -215,9 +216,15 @@ queries! {
         Rows::Checks(checks) => checks,
     }
 
-    /// Returns the checks of all nodes with this metadata.
-    fn all_checks(meta: TextMap) -> Vec<Arc<HealthCheck>> {
-        Query::ChecksInState { state: "any".to_owned(), near: NodeName::default(), meta };
+    /// Returns the shared instances that belong to an address or have one of the IDs.
+    fn shared_instances(address: String, ids: BTreeSet<String>) -> Instances {
+        Query::Shared { list: List::Services, address, ids };
+        Rows::Health(instances) => instances,
+    }
+
+    /// Returns the shared checks that belong to an address or have one of the IDs.
+    fn shared_checks(address: String, ids: BTreeSet<String>) -> Vec<Arc<HealthCheck>> {
+        Query::Shared { list: List::Checks, address, ids };
         Rows::Checks(checks) => checks,
     }
 

@@ -142,6 +142,7 @@ fn of_query(query: &Query, consistency: Consistency, min_index: u64) -> Descript
         Query::Peering(PeeringQuery::Peering { .. } | PeeringQuery::Peerings) => {
             read("/v1/peering/", Normal, Cheap, BLOCKS)
         }
+        Query::Shared { .. } => read("(shared services)", Normal, Cheap, BLOCKS),
         Query::NodeDump { .. } => read("(anti-entropy)", Normal, Cheap, NEVER_BLOCKS),
         Query::NodesByAddress { .. } | Query::ServicesByAddress { .. } => {
             read("(reverse DNS)", Normal, Cheap, NEVER_BLOCKS)

@@ -205,6 +205,13 @@ pub enum Query {
     ChecksInState { state: String, near: NodeName, meta: TextMap },
     /// All services and checks of a node, for anti-entropy. Never blocks.
     NodeDump { node: NodeName },
+    /// Shared instances or checks that belong to an address or have one of the IDs, for the agent
+    /// API of the same server.
+    Shared {
+        list: model::agentless::List,
+        address: String,
+        ids: std::collections::BTreeSet<String>,
+    },
     /// Nodes with this address, for reverse DNS. Never blocks.
     NodesByAddress { address: String },
     /// Instances with this service address, for reverse DNS. Never blocks.

@@ -1,14 +1,16 @@
 //! Health of services and nodes.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, HashSet};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use mesh_node::routing::ROUTING_KINDS;
 use model::reserved::TERMINATING;
 use model::{HealthCheck, Node, ServiceKind};
 use schemars::JsonSchema;
 use serde::Serialize;
-use state::{Instance, View};
+use state::{Imported, Instance, View};
 use verdict::{FailingSidecar, Health, InstanceKey, OutdatedInstance, ServiceHealth};
 
 use super::instances::{Sidecars, of_check, of_instance};
@@ -39,13 +41,20 @@ pub struct NodeHealth<'a> {
 /// Evaluator of the health in one response.
 pub(crate) struct HealthEvaluator<'a> {
     pub(super) view: &'a View,
-    caller: &'a Caller,
-    observed: &'a Observations,
+    pub(super) caller: &'a Caller,
+    datacenter: &'a str,
+    pub(super) observed: &'a Observations,
     routes: Routes<'a>,
+    /// Results of [`Self::is_destination`], which many proxies can ask for the same service.
+    destinations: RefCell<HashMap<&'a str, bool>>,
 }
 
 fn key(instance: &Instance) -> InstanceKey<'_> {
     InstanceKey::new(&instance.node.node, &instance.service.id)
+}
+
+fn is_proxy(instance: &Instance) -> bool {
+    instance.service.kind == ServiceKind::ConnectProxy
 }
 
 fn has_meta(instance: &Instance, key: &str) -> bool {
@@ -59,28 +68,40 @@ impl<'a> HealthEvaluator<'a> {
         datacenter: &'a str,
         observed: &'a Observations,
     ) -> Self {
-        Self { view, caller, observed, routes: Routes::new(view, caller, datacenter) }
+        let routes = Routes::new(view, caller, datacenter);
+        Self { view, caller, datacenter, observed, routes, destinations: RefCell::default() }
     }
 
-    fn instances_of(&self, name: &str) -> impl Iterator<Item = &'a Arc<Instance>> {
+    /// Returns an evaluator for the same request, with a new limit for the work on routes.
+    pub(super) fn renewed(&self) -> Self {
+        Self::new(self.view, self.caller, self.datacenter, self.observed)
+    }
+
+    /// Returns the instances of a service that the caller can read.
+    pub(super) fn instances_of(&self, name: &str) -> impl Iterator<Item = &'a Arc<Instance>> {
         self.view.instances_of(name).filter(|it| can_read_instance(self.caller, it))
     }
 
     /// Returns the health of a service; `None` if the caller can read none of its instances, and
     /// no route leads elsewhere.
     pub(crate) fn service(&self, name: &str) -> Option<ServiceHealth<'a>> {
-        self.routed_service(name, |_| true)
+        self.routed_service(name, self.routing(name), |_| true)
+    }
+
+    /// Evaluates the routes of a service.
+    pub(super) fn routing(&self, name: &str) -> Routing {
+        self.routes.of(name).unwrap_or_default()
     }
 
     /// Like [`Self::service`]. A name without instances must also pass `is_wanted`.
     fn routed_service(
         &self,
         name: &str,
+        routing: Routing,
         is_wanted: fn(&Routing) -> bool,
     ) -> Option<ServiceHealth<'a>> {
         let sidecars = Sidecars::of(self.view, self.caller, name);
         let mut total = self.sum(name, self.instances_of(name), &sidecars, self.observed);
-        let routing = self.routes.of(name).unwrap_or_default();
         if total.instances == 0 && !(routing.leads_elsewhere && is_wanted(&routing)) {
             return None;
         }
@@ -178,47 +199,75 @@ impl<'a> HealthEvaluator<'a> {
     }
 
     /// Returns the health of all services that the caller can read: local ones, then imported ones.
-    /// A name without instances appears if its routes to a registered service have a problem.
     pub(crate) fn services(&self) -> Vec<ServiceHealth<'a>> {
-        let Self { view, caller, .. } = *self;
-        let visible = || view.instances().filter(|it| can_read_instance(caller, it));
-        let names = self.routes.names().chain(visible().map(|it| &*it.service.service));
+        let local = self.names().filter_map(|name| self.listed(name, self.routing(name)));
+        local.chain(self.imports()).collect()
+    }
+
+    /// Returns the name of each routing entry, including hidden entries.
+    pub(super) fn routed_names(&self) -> impl Iterator<Item = &'a str> {
+        self.routes.names()
+    }
+
+    /// Returns the sorted names of the routing entries and of the readable local services.
+    pub(super) fn names(&self) -> impl Iterator<Item = &'a str> + use<'a> {
+        let visible = self.view.instances().filter(|it| can_read_instance(self.caller, it));
+        let mut names =
+            Vec::from_iter(self.routed_names().chain(visible.map(|it| &*it.service.service)));
+        names.dedup();
         // Names that differ only in case are one service.
-        let names: BTreeMap<String, &str> = names.map(|it| (it.to_lowercase(), it)).collect();
-        let is_proxy = |instance: &Instance| instance.service.kind == ServiceKind::ConnectProxy;
-        let destinations: HashSet<String> = visible()
-            .filter(|it| !is_proxy(it))
-            .map(|it| it.service.service.to_lowercase())
-            .collect();
-        let is_sidecar = |it: &Arc<Instance>| {
-            is_proxy(it)
-                && destinations.contains(&it.service.proxy.destination_service_name.to_lowercase())
+        BTreeMap::from_iter(names.into_iter().map(|it| (it.to_lowercase(), it))).into_values()
+    }
+
+    /// Returns a name as [`Self::names`] spells it.
+    pub(super) fn spelling(&self, name: &str) -> Option<&'a str> {
+        let entries =
+            ROUTING_KINDS.into_iter().filter_map(|kind| self.view.config_entry(kind, name));
+        entries
+            .map(|it| &*it.name)
+            .chain(self.instances_of(name).map(|it| &*it.service.service))
+            .last()
+    }
+
+    /// Returns the health of a service as the list of all services has it. A name without instances
+    /// appears if its routes to a registered service have a problem.
+    pub(super) fn listed(&self, name: &str, routing: Routing) -> Option<ServiceHealth<'a>> {
+        let total = self.routed_service(name, routing, |it| {
+            it.has_instances && it.health >= Health::Degraded
+        })?;
+        let is_sidecar = |it: &'a Arc<Instance>| {
+            is_proxy(it) && self.is_destination(&it.service.proxy.destination_service_name)
         };
-        let mut all = Vec::from_iter(names.into_values().filter_map(|name| {
-            let total =
-                self.routed_service(name, |it| it.has_instances && it.health >= Health::Degraded)?;
-            let is_sidecar = total.instances > 0 && self.instances_of(name).all(is_sidecar);
-            Some(ServiceHealth { is_sidecar, ..total })
-        }));
-        if can_read_imports(caller) {
-            let imports = view.peerings().flat_map(|peering| view.imported_services(&peering.name));
-            all.extend(imports.filter_map(|it| {
-                // A service that is only reachable through the mesh has no plain instances.
-                let instances =
-                    if it.instances.is_empty() { &it.mesh_instances } else { &it.instances };
-                // The nodes of a peer can have the same names as local nodes.
-                let unobserved = Observations::default();
-                let total = self.sum(
-                    &it.service.service,
-                    instances.iter(),
-                    &Sidecars::default(),
-                    &unobserved,
-                );
-                let peer = Cow::from(&*it.service.peer);
-                (total.instances > 0).then(|| ServiceHealth { peer, kind: "".into(), ..total })
-            }));
-        }
-        all
+        let is_sidecar = total.instances > 0 && self.instances_of(name).all(is_sidecar);
+        Some(ServiceHealth { is_sidecar, ..total })
+    }
+
+    /// Returns whether the caller can read an instance of a service that is not a proxy.
+    fn is_destination(&self, name: &'a str) -> bool {
+        let find = || self.instances_of(name).any(|it| !is_proxy(it));
+        *self.destinations.borrow_mut().entry(name).or_insert_with(find)
+    }
+
+    /// Returns the health of the imported services, if the caller can read them.
+    pub(super) fn imports(&self) -> impl Iterator<Item = ServiceHealth<'a>> {
+        let view = self.view;
+        let peerings = view.peerings().filter(|_| can_read_imports(self.caller));
+        peerings
+            .flat_map(move |it| view.imported_services(&it.name))
+            .filter_map(|it| self.imported(it))
+    }
+
+    /// Returns the health of an imported service; `None` if it has no instances.
+    pub(super) fn imported(&self, import: &'a Imported) -> Option<ServiceHealth<'a>> {
+        // A service that is only reachable through the mesh has no plain instances.
+        let instances =
+            if import.instances.is_empty() { &import.mesh_instances } else { &import.instances };
+        // The nodes of a peer can have the same names as local nodes.
+        let unobserved = Observations::default();
+        let total =
+            self.sum(&import.service.service, instances.iter(), &Sidecars::default(), &unobserved);
+        let peer = Cow::from(&*import.service.peer);
+        (total.instances > 0).then(|| ServiceHealth { peer, kind: "".into(), ..total })
     }
 
     /// Returns the health of a node; `None` if the caller cannot read it.

@@ -12,6 +12,7 @@ pub(crate) mod observations;
 pub(crate) mod overview;
 mod routes;
 pub(crate) mod search;
+mod summary;
 pub(crate) mod topology;
 
 pub use access::{Access, AccessVerdict, IntentionKey};

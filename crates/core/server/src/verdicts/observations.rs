@@ -1,11 +1,14 @@
 //! Facts for verdicts that each server observes itself, because the replicated state lacks them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use model::{CheckId, HealthCheck, NodeName, Status};
 use state::View;
 use verdict::sync::SyncReports;
+
+use super::summary::Summaries;
 
 /// Time in which a new check may fail before its first success, and in which a service with such
 /// checks must get a new healthy instance.
@@ -23,6 +26,8 @@ pub(crate) struct Observations {
     new_checks: BTreeMap<(NodeName, CheckId), Duration>,
     /// Services that wait for a new healthy instance, by name in lower case.
     startups: BTreeMap<String, Startup>,
+    /// Verdicts that are kept between requests. All versions share them.
+    pub(super) summaries: Arc<Summaries>,
 }
 
 /// Period in which a service has had new instances, none of which has become healthy. It outlasts
@@ -56,7 +61,9 @@ impl Observations {
     /// Returns the observations at the monotonic time `now`. `view` is `None` on a server that is
     /// catching up, where old checks would look new.
     pub(crate) fn next(&self, view: Option<&View>, sync: SyncReports, now: Duration) -> Self {
-        let mut next = Self { sync, index: view.map(View::index), ..Self::default() };
+        self.summaries.expire(now);
+        let summaries = Arc::clone(&self.summaries);
+        let mut next = Self { sync, index: view.map(View::index), summaries, ..Self::default() };
         if let Some(view) = view {
             next.new_checks = self.next_checks(view, now);
             next.startups = self.next_startups(view, next.new_checks.keys(), now);

@@ -7,10 +7,12 @@ use std::collections::BTreeMap;
 use model::HealthCheck;
 use schemars::JsonSchema;
 use serde::Serialize;
+use state::View;
 use verdict::{Health, ServiceHealth};
 
 use super::health::HealthEvaluator;
 use super::instances::of_check;
+use super::summary::{ServiceKey, Summary};
 
 /// Maximum number of listed services, and of listed nodes.
 const LISTED_MAX: usize = 8;
@@ -97,56 +99,47 @@ fn failing<'a>(checks: impl Iterator<Item = (&'a str, &'a HealthCheck)>) -> Vec<
         .collect()
 }
 
-fn count(all: impl Iterator<Item = Health>) -> BTreeMap<Health, usize> {
-    let mut counts = BTreeMap::new();
-    for health in all {
-        *counts.entry(health).or_default() += 1;
-    }
-    counts
-}
-
 /// Returns the overview for a caller.
 pub(crate) fn of<'a>(health: &HealthEvaluator<'a>) -> Overview<'a> {
-    let view = health.view;
-    let mut services = health.services();
-    services.retain(|service| !service.is_sidecar);
-    let service_counts = count(services.iter().map(|service| service.health));
-    services.retain(|service| {
-        matches!(service.health, Health::Critical | Health::Degraded | Health::Outdated)
-    });
-    // Compares the shares of healthy instances without a division.
-    services.sort_by(|a, b| {
-        let shares = (a.healthy * b.instances.max(1)).cmp(&(b.healthy * a.instances.max(1)));
-        b.health.cmp(&a.health).then(shares)
-    });
-    let failing_services = services.into_iter().take(LISTED_MAX).map(|service| {
-        let checks = if service.peer.is_empty() {
-            failing(health.checks_of(&service.name))
-        } else {
-            Vec::new()
-        };
-        FailingService { service, checks }
-    });
+    health.observed.summaries.with(health, |summary| Overview {
+        services: summary.services.counts(),
+        nodes: summary.nodes.counts(),
+        failing_services: failing_services(&health.renewed(), summary),
+        failing_nodes: nodes_with(health.view, summary, Health::Critical),
+        nodes_in_maintenance: nodes_with(health.view, summary, Health::Maintenance),
+    })
+}
 
-    let mut nodes: Vec<_> = view.nodes().filter_map(|it| health.node(it)).collect();
-    let node_counts = count(nodes.iter().map(|node| node.health));
-    nodes.retain(|node| matches!(node.health, Health::Critical | Health::Maintenance));
-    nodes.sort_by_key(|node| Reverse(node.instances));
-    let nodes_with = |wanted: Health| -> Vec<FailingNode<'a>> {
-        let listed = nodes.iter().filter(|node| node.health == wanted).take(LISTED_MAX);
-        Vec::from_iter(listed.map(|node| {
-            let name: &'a str = &node.node.node;
-            let own = view.checks_on(name).filter(|check| check.service_id.is_empty());
-            let checks = failing(own.map(|check| ("", &**check)));
-            FailingNode { name, instances: node.instances, checks }
-        }))
+fn failing_services<'a>(
+    health: &HealthEvaluator<'a>,
+    summary: &Summary,
+) -> Vec<FailingService<'a>> {
+    let worst = [Health::Critical, Health::Degraded, Health::Outdated].into_iter().flat_map(|it| {
+        let mut services = Vec::from_iter(summary.services.with(it));
+        // Compares the shares of healthy instances without a division.
+        services.sort_by(|(_, a), (_, b)| {
+            (a.healthy * b.instances.max(1)).cmp(&(b.healthy * a.instances.max(1)))
+        });
+        services
+    });
+    let describe = |ServiceKey { peer, name }: &ServiceKey| {
+        if !peer.is_empty() {
+            let service = health.imported(health.view.imported_service(peer, name)?)?;
+            return Some(FailingService { service, checks: Vec::new() });
+        }
+        let name = health.spelling(name)?;
+        let service = health.listed(name, health.routing(name))?;
+        Some(FailingService { service, checks: failing(health.checks_of(name)) })
     };
+    worst.take(LISTED_MAX).filter_map(|(key, _)| describe(key)).collect()
+}
 
-    Overview {
-        services: service_counts,
-        nodes: node_counts,
-        failing_services: failing_services.collect(),
-        failing_nodes: nodes_with(Health::Critical),
-        nodes_in_maintenance: nodes_with(Health::Maintenance),
-    }
+fn nodes_with<'a>(view: &'a View, summary: &Summary, wanted: Health) -> Vec<FailingNode<'a>> {
+    let mut nodes = Vec::from_iter(summary.nodes.with(wanted));
+    nodes.sort_by_key(|(_, instances)| Reverse(**instances));
+    Vec::from_iter(nodes.into_iter().take(LISTED_MAX).filter_map(|(name, &instances)| {
+        let name: &'a str = &view.node(name)?.node;
+        let checks = failing(view.checks_at(name, "").map(|check| ("", &**check)));
+        Some(FailingNode { name, instances, checks })
+    }))
 }

@@ -33,6 +33,10 @@ pub(super) struct Routing {
     pub(super) leads_elsewhere: bool,
     /// True if the caller can read an instance of a target.
     pub(super) has_instances: bool,
+    /// Names of the services whose instances can affect the outcome.
+    pub(super) targets: Vec<String>,
+    /// True if the routes were not checked, or only in part.
+    pub(super) is_incomplete: bool,
 }
 
 /// Evaluator of the routes of one response. After a bounded amount of work, targets are unknown.
@@ -72,7 +76,13 @@ impl<'a> Routes<'a> {
             Err(error) => {
                 let cause = format!("the routes were not checked: {error}");
                 let problems = vec![RoutingProblem { status: Severity::Unknown, cause }];
-                return Some(Routing { health: Health::Unknown, problems, ..Routing::default() });
+                let health = Health::Unknown;
+                return Some(Routing {
+                    health,
+                    problems,
+                    is_incomplete: true,
+                    ..Routing::default()
+                });
             }
         };
         let readable = || chain.targets.values().filter(|it| can_read_service(caller, &it.service));
@@ -96,7 +106,9 @@ impl<'a> Routes<'a> {
         let has_instances = readable()
             .flat_map(|it| view.instances_of(&it.service))
             .any(|it| can_read_instance(caller, it));
-        Some(Routing { health, problems, leads_elsewhere, has_instances })
+        let targets = chain.targets.values().map(|it| it.service.to_string()).collect();
+        let is_incomplete = self.steps_left.get() == 0;
+        Some(Routing { health, problems, leads_elsewhere, has_instances, targets, is_incomplete })
     }
 
     fn availability(&self, target: &ChainTarget, is_mesh: bool) -> Availability {

@@ -3,6 +3,7 @@
 //! depend on whether a hidden name matches.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use acl::{Level, Resource};
 use model::{Key, TextMap, same_name};
@@ -13,6 +14,7 @@ use verdict::Health;
 
 use super::health::HealthEvaluator;
 use crate::acl::Caller;
+use crate::acl::rows::can_read;
 use crate::acl::visibility::can_read_instance;
 
 /// Maximum number of matches of each kind in a result.
@@ -81,15 +83,18 @@ impl SearchMatch<'_> {
 }
 
 /// Lowercase words of a search.
-#[derive(Clone)]
 struct Words<'a>(Vec<&'a str>);
 
 impl Words<'_> {
-    /// Removes the words that `text` contains. Returns true if there were any.
-    fn remove_in(&mut self, text: &str) -> bool {
-        let (count, text) = (self.0.len(), text.to_lowercase());
-        self.0.retain(|word| !text.contains(word));
-        self.0.len() < count
+    /// Clears the flags of the words that `text` contains. Returns true if there were any.
+    fn remove_in(&self, missing: &mut [bool; WORDS_MAX], text: &str) -> bool {
+        let is_lower = text.is_ascii() && !text.bytes().any(|byte| byte.is_ascii_uppercase());
+        let text = if is_lower { Cow::from(text) } else { text.to_lowercase().into() };
+        let before = *missing;
+        for (word, is_missing) in self.0.iter().zip(&mut *missing) {
+            *is_missing = *is_missing && !text.contains(word);
+        }
+        *missing != before
     }
 
     /// Returns `None` unless each word is in one of the `names` or `details`. Otherwise, returns
@@ -99,17 +104,17 @@ impl Words<'_> {
         names: &[&str],
         details: impl IntoIterator<Item = &'d str>,
     ) -> Option<&'d str> {
-        let mut missing = self.clone();
+        let mut missing = std::array::from_fn(|at| at < self.0.len());
         for name in names {
-            missing.remove_in(name);
+            self.remove_in(&mut missing, name);
         }
         let mut matched = None;
         for detail in details {
-            if missing.remove_in(detail) {
+            if self.remove_in(&mut missing, detail) {
                 matched.get_or_insert(detail);
             }
         }
-        missing.0.is_empty().then(|| matched.unwrap_or_default())
+        (!missing.contains(&true)).then(|| matched.unwrap_or_default())
     }
 }
 
@@ -143,6 +148,32 @@ fn match_instance<'a>(words: &Words<'_>, instance: &'a Instance) -> Option<Searc
     })
 }
 
+/// Matches the services. Only the best matches need their health.
+fn find_services<'a>(health: &HealthEvaluator<'a>, words: &Words<'_>) -> SearchMatches<'a> {
+    let mut services = SearchMatches::default();
+    let listed = |name: &str| health.listed(name, health.routing(name));
+    for name in health.names() {
+        let tags = health.instances_of(name).flat_map(|it| &it.service.tags).map(String::as_str);
+        if let Some(matched) = words.find(&[name], BTreeSet::from_iter(tags))
+            && (health.instances_of(name).next().is_some() || listed(name).is_some())
+        {
+            let (name, matched) = (Cow::Borrowed(name), matched.to_owned());
+            services.add(SearchMatch { name, matched, ..SearchMatch::default() });
+        }
+    }
+    for found in &mut services.best {
+        found.health = listed(&found.name).map(|it| it.health).unwrap_or_default();
+    }
+    for service in health.imports() {
+        let tags = service.tags.iter().map(|tag| &**tag);
+        if let Some(matched) = words.find(&[&service.name], tags).map(str::to_owned) {
+            let (name, peer, health) = (Cow::Owned(service.name), service.peer, service.health);
+            services.add(SearchMatch { name, peer, matched, health, ..SearchMatch::default() });
+        }
+    }
+    services
+}
+
 /// Returns the objects that the caller can read and that match `text`, ignoring case.
 pub(crate) fn find<'a>(
     view: &'a View,
@@ -152,35 +183,26 @@ pub(crate) fn find<'a>(
 ) -> SearchResult<'a> {
     let text = text.to_lowercase();
     let words = Words(text.split_whitespace().take(WORDS_MAX).collect());
-    let mut result = SearchResult::default();
-    for service in health.services() {
-        let tags = service.tags.iter().map(|tag| &**tag);
-        if let Some(matched) = words.find(&[&service.name], tags).map(str::to_owned) {
-            let (name, peer, health) = (Cow::Owned(service.name), service.peer, service.health);
-            result.services.add(SearchMatch {
-                name,
-                peer,
-                matched,
-                health,
-                ..SearchMatch::default()
-            });
-        }
-    }
+    let mut result =
+        SearchResult { services: find_services(health, &words), ..SearchResult::default() };
     for instance in view.instances().filter(|it| can_read_instance(caller, it)) {
         if let Some(found) = match_instance(&words, instance) {
             result.instances.add(found);
         }
     }
-    for found in view.nodes().filter_map(|node| health.node(node)) {
-        let (node, health) = (found.node, found.health);
+    for node in view.nodes().filter(|node| can_read(caller, &node.node, "")) {
         let details = [&*node.address, &*node.id]
             .into_iter()
             .chain(values(node.tagged_addresses.as_ref()))
             .chain(values(node.meta.as_ref()));
         if let Some(matched) = words.find(&[&node.node], details).map(str::to_owned) {
             let name = Cow::Borrowed(&*node.node);
-            result.nodes.add(SearchMatch { name, matched, health, ..SearchMatch::default() });
+            result.nodes.add(SearchMatch { name, matched, ..SearchMatch::default() });
         }
+    }
+    for found in &mut result.nodes.best {
+        let node = view.node(&found.name).and_then(|node| health.node(node));
+        found.health = node.map(|it| it.health).unwrap_or_default();
     }
     let level = if caller.needs_key_list() { Level::List } else { Level::Read };
     let root = Key::default();

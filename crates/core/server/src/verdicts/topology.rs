@@ -162,7 +162,7 @@ impl Builder<'_> {
 
     fn add_proxies(&mut self) {
         let Evaluator { view, caller, .. } = self.evaluator;
-        let proxies = view.instances().filter(|it| it.service.kind == ServiceKind::ConnectProxy);
+        let proxies = view.instances_of_kind(ServiceKind::ConnectProxy);
         for proxy in proxies.filter(|it| can_read(caller, &it.node.node, &it.service.service)) {
             let settings = &proxy.service.proxy;
             let source = &settings.destination_service_name;

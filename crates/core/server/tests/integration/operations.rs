@@ -62,7 +62,7 @@ fn queries_accept_the_responses_of_a_server() {
     assert!(result(it, operation::mesh_health("web".into(), false)).is_empty());
     assert!(result(it, operation::ingress_health("web".into(), false)).is_empty());
     assert!(result(it, operation::node_checks("n".into())).is_empty());
-    assert!(result(it, operation::all_checks(TextMap::new())).is_empty());
+    assert!(result(it, operation::shared_checks(String::new(), [].into())).is_empty());
     assert!(result(it, operation::ca_roots()).roots.is_empty());
     assert!(result(it, operation::primary_roots()).roots.is_empty());
     assert_eq!(result(it, operation::virtual_ip("db".into())), None);
@@ -97,7 +97,7 @@ fn the_locality_policy_is_read_from_a_config_entry() {
 
 #[test]
 fn a_response_of_another_type_is_an_error_and_not_an_empty_result() {
-    let checks = operation::all_checks(TextMap::new()).decoder();
+    let checks = operation::shared_checks(String::new(), [].into()).decoder();
     let share =
         || operation::change_shared(Origin::default(), SharedChange::FindService("a".into()));
     for wrong in [
@@ -106,7 +106,7 @@ fn a_response_of_another_type_is_an_error_and_not_an_empty_result() {
         Response::Read(ReadMeta::default(), Body::Json { found: true, json: "[]".into() }),
         Response::Agentless(Box::new(Reply::Ids(BTreeSet::new()))),
     ] {
-        assert_eq!(checks.decode(wrong.clone()), Err(mismatch("all_checks")));
+        assert_eq!(checks.decode(wrong.clone()), Err(mismatch("shared_checks")));
         assert_eq!(decode(operation::leader(), wrong.clone()), Err(mismatch("leader")));
         assert_eq!(decode(share(), wrong), Err(mismatch("change_shared")));
     }
@@ -152,4 +152,33 @@ fn a_change_of_the_authority_runs_apart_from_other_requests() {
 
     let write: Write = MeshWrite::SetCa(CaChange::default()).into();
     assert_eq!(write.describe().expense, Expense::Expensive);
+}
+
+#[test]
+fn shared_entries_are_found_without_visiting_the_others() {
+    let work = |count: usize| {
+        let mut fixture = Fixture::new();
+        for number in 0..count {
+            let (id, address) = (format!("app-{number}"), format!("host-{number}"));
+            let node = model::agentless::node_for(&address);
+            let registration = serde_json::json!({
+                "Node": node, "Address": address, "Service": {"ID": id, "Service": "app", "Address": address},
+                "Check": {"Node": node, "CheckID": id, "ServiceID": id},
+            });
+            let registration = serde_json::from_value(registration).expect("valid");
+            fixture.apply(&state::Command::Register(registration).encode());
+        }
+        let before = state::visited_rows();
+        let ids = || ["app-1", "app-2", "none"].map(str::to_owned).into();
+        let instances = result(&fixture, operation::shared_instances("host-2".to_owned(), ids()));
+        let checks = result(&fixture, operation::shared_checks("host-3".to_owned(), ids()));
+        assert_eq!(Vec::from_iter(instances.iter().map(|it| &*it.service.id)), ["app-1", "app-2"]);
+        assert_eq!(
+            Vec::from_iter(checks.iter().map(|it| &*it.check_id)),
+            ["app-1", "app-2", "app-3"]
+        );
+        state::visited_rows() - before
+    };
+    let (small, large) = (work(30), work(300));
+    assert!(large <= 2 * small, "{small} and {large} visited rows");
 }

@@ -236,8 +236,9 @@ fn an_authorized_command_keeps_all_its_fields() {
 fn the_exports_of_a_cluster_set_need_the_permission_for_the_mesh() {
     let mut fixture = fixture();
     let record = json!({"ID": "part", "Service": "web.shop.clusterset", "Kind": "cluster-set"});
-    let stored = json!({"Node": "n1", "SkipNodeUpdate": true, "Service": record});
+    let mut stored = json!({"Node": "n1", "SkipNodeUpdate": true, "Service": record});
     fixture.register(stored.clone()).expect("registered");
+    stored["Service"]["Port"] = json!(1);
     let removal = from::<model::Deregistration>(json!({"Node": "n1", "ServiceID": "part"}));
     let grants = "service:write:web.shop.clusterset mesh:write";
     writes_need(

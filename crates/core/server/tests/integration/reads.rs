@@ -107,6 +107,7 @@ fn catalog_indexes_follow_the_content_of_each_result() {
     assert_eq!(indexes(&fixture), [1; 6]);
     fixture.register(web).expect("accepted");
     assert_eq!(indexes(&fixture), [1; 6], "the same again changes nothing");
+    fixture.put("other", "table");
     fixture
         .register(json!({"Node": "x", "Address": "1.1.1.1", "Service": {"Service": "api"}}))
         .expect("accepted");

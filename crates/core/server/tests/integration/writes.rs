@@ -5,6 +5,7 @@ use std::sync::Arc;
 use crate::common::Fixture;
 use model::{Deregistration, TextMap};
 use serde_json::{Value, json};
+use server::acl::Caller;
 use server::request::{Query, Rows, Write};
 
 const A: &str = "11111111-2222-3333-4444-555555555555";
@@ -127,4 +128,52 @@ fn a_service_can_change_its_name() {
             .2
             .contains(r#""CreateIndex":1,"ModifyIndex":2"#)
     );
+}
+
+proptest::proptest! {
+    #[test]
+    fn exactly_the_registrations_that_change_something_are_proposed(
+        choices in proptest::collection::vec(proptest::array::uniform7(0..4_u8), 1..12),
+    ) {
+        use server::endpoint::Prepared;
+        let mut fixture = Fixture::new();
+        // Each part mostly has its first value, so that registrations repeat each other.
+        for choice in choices.iter().flat_map(|it| [it, it]) {
+            let pick = |part: usize, values: [Value; 2]| values[usize::from(choice[part] == 0)].clone();
+            let mut service = json!({"Service": "web", "Port": pick(0, [json!(1), json!(2)]), "Tags": pick(1, [json!([]), json!(["a"])])});
+            if choice[2] < 2 {
+                service["Kind"] = json!("connect-proxy");
+                service["Proxy"] = json!({"DestinationServiceName": pick(2, [json!("db"), json!("api")])});
+            }
+            let check = json!({"CheckID": "c", "ServiceID": pick(3, [json!("web"), json!("")]), "Status": pick(4, [json!(""), json!("passing")])});
+            let registration = json!({
+                "Node": "n", "Address": pick(5, [json!("10.0.0.1"), json!("10.0.0.2")]), "SkipNodeUpdate": choice[6] == 0,
+                "Service": service, "Check": check,
+            });
+            let registration: model::Registration = serde_json::from_value(registration).expect("valid");
+            let write = Write::from(registration);
+            let dump = |view: &state::View| {
+                let query = Query::NodeDump { node: "n".into() };
+                format!("{:?}", server::endpoint::evaluate(view, &Caller::everything(), &query, None, "dc1"))
+            };
+            let before = dump(&fixture.reader.load());
+            let empty = Fixture::new().prepare(&Caller::everything(), &write).expect("valid");
+            let Prepared::Propose(command, _) = empty else { panic!("an empty catalog lacks it") };
+            let prepared = fixture.prepare(&Caller::everything(), &write).expect("valid");
+            fixture.apply(&command);
+            let has_changed = dump(&fixture.reader.load()) != before;
+            proptest::prop_assert_eq!(matches!(prepared, Prepared::Propose(..)), has_changed);
+        }
+    }
+}
+
+#[test]
+fn an_unchanged_registration_still_needs_its_permissions() {
+    let mut fixture = Fixture::new();
+    let registration = json!({"Node": "n", "Address": "10.0.0.1", "Service": {"Service": "web"}});
+    fixture.register(registration.clone()).expect("valid");
+    let registration: model::Registration = serde_json::from_value(registration).expect("valid");
+    let nobody = Caller::with_rules(&[], "", acl::Default::Deny).expect("valid");
+    let error = fixture.prepare(&nobody, &registration.into()).expect_err("it is denied");
+    assert!(error.message.contains("Permission denied"), "{}", error.message);
 }

@@ -2,9 +2,51 @@
 //! written.
 
 use crate::outcome::Rejection;
-use model::{Deregistration, HealthCheck, Registration};
+use model::{Deregistration, HealthCheck, NodeService, Registration, VIRTUAL_ADDRESS_TAG};
 
 use crate::tables::{Draft, NodePlan, Tables};
+use crate::{Instance, View};
+
+impl View {
+    /// Returns whether a registration is valid and would change nothing.
+    #[must_use]
+    pub fn has_registration(&self, registration: &Registration) -> bool {
+        let tables = &self.tables;
+        let mut checks = registration.check.iter().chain(&registration.checks);
+        matches!(tables.plan_node(registration), Ok(NodePlan::Keep))
+            && registration.service.iter().all(|it| tables.has_service(&registration.node, it))
+            && checks.all(|check| {
+                check_check(tables, registration, check, false).is_ok()
+                    && tables.has_check(check.clone())
+            })
+    }
+}
+
+impl Tables {
+    /// Returns whether [`Draft::put_service`] would change nothing.
+    pub(crate) fn has_service(&self, node: &str, service: &NodeService) -> bool {
+        let Some(Instance { service: stored, .. }) =
+            self.instance(node, &service.id).map(AsRef::as_ref)
+        else {
+            return false;
+        };
+        if service.mesh_destination().is_none() {
+            return stored.is_same_definition(service);
+        }
+        // The state adds the virtual address, which stays the same while it has instances.
+        stored.tagged_addresses.get(VIRTUAL_ADDRESS_TAG).is_some_and(|address| {
+            let mut service = service.clone();
+            service.tagged_addresses.insert(VIRTUAL_ADDRESS_TAG.to_owned(), address.clone());
+            stored.is_same_definition(&service)
+        })
+    }
+
+    /// Returns whether [`Draft::put_check`] would change nothing.
+    pub(crate) fn has_check(&self, mut check: HealthCheck) -> bool {
+        self.complete_check(&mut check);
+        self.check(&check.node, &check.check_id).is_some_and(|it| it.is_same_definition(&check))
+    }
+}
 
 /// Applies a registration completely or not at all. Returns the error message for the client if it
 /// fails.

@@ -49,22 +49,27 @@ impl Tables {
     pub(crate) fn check(&self, node: &str, id: &str) -> Option<&Arc<HealthCheck>> {
         self.checks.get(&key([node, id]))
     }
+
+    /// Sets the default status of a check, and the fields that it takes from its node and service.
+    pub(crate) fn complete_check(&self, check: &mut HealthCheck) {
+        if check.status.is_empty() {
+            check.status = Status::Critical.into();
+        }
+        if let Some(node) = self.node(&check.node) {
+            check.node = node.node.clone();
+        }
+        if let Some(instance) = self.instance(&check.node, &check.service_id) {
+            check.service_name = instance.service.service.clone();
+            check.service_tags = instance.service.tags.clone();
+        }
+    }
 }
 
 impl Draft {
     /// Adds or updates a check of an existing node or service instance. An equal check changes
     /// nothing.
     pub(crate) fn put_check(&mut self, index: u64, mut check: HealthCheck) {
-        if check.status.is_empty() {
-            check.status = Status::Critical.into();
-        }
-        if let Some(node) = self.tables.node(&check.node) {
-            check.node = node.node.clone();
-        }
-        if let Some(instance) = self.tables.instance(&check.node, &check.service_id) {
-            check.service_name = instance.service.service.clone();
-            check.service_tags = instance.service.tags.clone();
-        }
+        self.tables.complete_check(&mut check);
         self.put_result(index, check);
     }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use model::{ConfigEntry, EntryKind, Node, NodeName, NodeService, ServiceId, ServiceName};
 
+use super::census::Census;
 use crate::key::{Bytes, key};
 use crate::radix::{Stamp, Tree};
 use crate::watch::{Changes, HashedWatches};
@@ -13,6 +14,8 @@ use crate::watch::{Changes, HashedWatches};
 /// Secondary indexes. Their keys ignore case or are hashes, so readers must compare the values.
 #[derive(Clone, Default)]
 pub(crate) struct Lookups {
+    /// Instances by their role, and their numbers.
+    pub(crate) census: Census,
     /// Nodes by [`meta_key`] and name.
     pub(crate) node_meta: Tree<Arc<Node>>,
     /// Nodes by address and name.
@@ -118,6 +121,7 @@ impl Lookups {
         [old, new]: [Option<&NodeService>; 2],
         changes: &mut Changes,
     ) {
+        self.census.replace_service(node, [old, new], changes);
         if old.map(|it| &it.address) != new.map(|it| &it.address) {
             if let Some(old) = old {
                 self.service_addresses.remove(&key([&old.address, node, &old.id]), changes);
@@ -175,6 +179,7 @@ impl Lookups {
             tree.pairs().map(|(key, _)| key.escape_ascii().to_string()).collect()
         }
         [
+            self.census.dump(),
             keys(&self.node_meta),
             keys(&self.node_addresses),
             keys(&self.service_addresses),
@@ -189,6 +194,7 @@ impl Lookups {
     /// Triggers all watches.
     pub(super) fn touch_all(&self, changes: &mut Changes) {
         let Self {
+            census,
             node_meta,
             node_addresses,
             service_addresses,
@@ -197,6 +203,7 @@ impl Lookups {
             intention_ids,
             new_entries,
         } = self;
+        census.touch_all(changes);
         node_meta.touch_all(changes);
         node_addresses.touch_all(changes);
         service_addresses.touch_all(changes);

@@ -6,6 +6,7 @@
 
 mod acl;
 mod autopilot;
+mod census;
 mod checks;
 mod config_entries;
 mod coordinates;
@@ -46,6 +47,7 @@ use crate::standby::Standby;
 use crate::watch::Changes;
 
 pub(crate) use acl::{AclTables, BOOTSTRAP};
+pub use census::CatalogCounts;
 pub(crate) use checks::{Full, follows_session};
 pub(crate) use grants::Grant;
 pub use imported::Imported;

@@ -78,20 +78,10 @@ impl Tables {
     /// Returns whether a command would change nothing.
     pub(crate) fn has_shared(&self, share: &Share) -> bool {
         let (Registration { node, service, checks, .. }, dropped) = self.expand(share);
-        let has_check = |mut check: HealthCheck| {
-            if let Some(instance) = self.instance(&node, &check.service_id) {
-                check.service_name = instance.service.service.clone();
-                check.service_tags = instance.service.tags.clone();
-            }
-            self.check(&node, &check.check_id).is_some_and(|it| it.is_same_definition(&check))
-        };
         dropped.is_empty()
             && self.node(&node).is_some()
-            && service.is_none_or(|service| {
-                let stored = self.instance(&node, &service.id);
-                stored.is_some_and(|it| it.service.is_same_definition(&service))
-            })
-            && checks.into_iter().all(has_check)
+            && service.is_none_or(|service| self.has_service(&node, &service))
+            && checks.into_iter().all(|check| self.has_check(check))
     }
 }
 

@@ -2,11 +2,18 @@
 
 use std::sync::Arc;
 
-use model::HealthCheck;
+use model::agentless::{is_shared_node, node_for};
+use model::{HealthCheck, NodeName};
 
 use super::View;
 use crate::key::key;
 use crate::{Instance, Share};
+
+/// Returns the shared node with this name or for this address.
+fn node_of(address: &str) -> Option<NodeName> {
+    let is_name = is_shared_node(address);
+    (!address.is_empty()).then(|| if is_name { address.into() } else { node_for(address) })
+}
 
 impl View {
     /// Returns the shared instances with a service ID, ignoring case. Each is on another node.
@@ -28,9 +35,27 @@ impl View {
         self.tables.attached_checks.prefix(&key([node, service_id]))
     }
 
-    /// Returns all shared instances.
-    pub fn shared_instances(&self) -> impl Iterator<Item = &Arc<Instance>> {
-        self.tables.shared_instances.iter()
+    /// Returns the shared instances that have an address, or that were registered from it. The
+    /// address can also be the name of a shared node.
+    pub fn shared_instances_of_address(
+        &self,
+        address: &str,
+    ) -> impl Iterator<Item = &Arc<Instance>> {
+        let own = node_of(address)
+            .into_iter()
+            .flat_map(|node| self.tables.services.prefix(&key([&node])));
+        own.chain(self.forwarded_by(address))
+    }
+
+    /// Like [`Self::shared_instances_of_address`], for checks.
+    pub fn shared_checks_of_address(
+        &self,
+        address: &str,
+    ) -> impl Iterator<Item = &Arc<HealthCheck>> {
+        let own =
+            node_of(address).into_iter().flat_map(|node| self.tables.checks.prefix(&key([&node])));
+        let forwarded = self.forwarded_by(address).flat_map(|it| it.checks.iter());
+        own.chain(forwarded.filter(|check| !check.service_id.is_empty()))
     }
 
     /// Returns all shared checks.

@@ -39,11 +39,7 @@ pub async fn services(call: &Call<'_>) -> HttpResult {
         "Failed to create boolean expression evaluator: ",
     )?;
     let unusable = shared::unusable_ids(call, List::Services).await?;
-    let shared = shared::instances(call, Wanted::All).await?;
-    let address = shared::origin(call).caller;
-    let shared = shared.into_iter().map(|row| {
-        (shared::relation(&address, &row.service), (row.node.node.clone(), row.service))
-    });
+    let shared = shared::services(call).await?;
     let mut all = shared::with_local(call, shared, |registry| {
         let row = |service| (call.state.node_name.clone(), Arc::clone(service));
         let local = registry.services().values();

@@ -116,7 +116,8 @@ impl Listed for Arc<HealthCheck> {
 /// rows, each with its source and its service.
 ///
 /// Nomad and Registrator deregister the rows that they do not know, so the shared rows of other
-/// hosts are left out, unless `?address=` selects them.
+/// hosts are left out, unless `?address=` selects them. A [`Relation::Distant`] row is never listed;
+/// it only affects the key of a local row with its ID.
 pub fn with_local<T: Listed>(
     call: &Call<'_>,
     shared: impl IntoIterator<Item = (Relation, T)>,
@@ -124,11 +125,13 @@ pub fn with_local<T: Listed>(
 ) -> Vec<(Relation, T)> {
     let claimant = Claimant::of(call);
     let is_selected = !origin(call).selected.is_empty();
-    let (foreign, mut all): (Vec<_>, Vec<_>) =
-        shared.into_iter().partition(|(relation, _)| *relation == Relation::Other);
+    let (foreign, mut all): (Vec<_>, Vec<_>) = shared
+        .into_iter()
+        .partition(|(relation, _)| matches!(relation, Relation::Other | Relation::Distant));
     let foreign_ids = BTreeSet::from_iter(foreign.iter().map(|(_, it)| it.id().to_lowercase()));
     if is_selected {
-        all.extend(foreign.into_iter().map(|(_, row)| (Relation::Distant, row)));
+        let selected = foreign.into_iter().filter(|(relation, _)| *relation == Relation::Other);
+        all.extend(selected.map(|(_, row)| (Relation::Distant, row)));
     }
     call.state.agent.local.with_registry(|registry| {
         for (source, service, row) in local(registry) {
@@ -144,7 +147,7 @@ pub fn with_local<T: Listed>(
 }
 
 /// Returns the relation of a shared instance to the address of a caller.
-pub fn relation(caller: &str, service: &NodeService) -> Relation {
+fn relation(caller: &str, service: &NodeService) -> Relation {
     if service.address != caller && caller_of(service) != caller {
         Relation::Other
     } else if is_other_host(caller, &service.address) {
@@ -359,21 +362,21 @@ pub async fn create_session(call: &Call<'_>, session: &Session) -> Result<bool, 
 
 /// Reads rows of the shared nodes. They include all acknowledged writes, unless `?stale` is given.
 /// The leader only supplies the index, so that the rows stay those in the memory of this server.
-async fn read<T: Default>(
+/// `empty` is a query without rows that has the same index.
+async fn read<T: Default, E>(
     call: &Call<'_>,
-    query: impl Fn(TextMap) -> TypedQuery<T>,
+    query: TypedQuery<T>,
+    empty: TypedQuery<E>,
 ) -> Result<T, Failure> {
     if call.state.agent.sharing.is_none() {
         return Ok(T::default());
     }
-    let ask = async |options: ReadOptions, value: &str| {
-        let meta = TextMap::from([(NODE_META_KEY.to_owned(), value.to_owned())]);
-        let read = Box::pin(call.send_to("", query(meta).with(options)));
-        read.await.map(|(meta, rows)| (meta.index, rows))
-    };
     let index = match call.consistency()?.0 {
         Consistency::Stale => 0,
-        consistency => ask(ReadOptions { consistency, ..ReadOptions::default() }, "none").await?.0,
+        consistency => {
+            let options = ReadOptions { consistency, ..ReadOptions::default() };
+            Box::pin(call.send_to("", empty.with(options))).await?.0.index
+        }
     };
     let options = ReadOptions {
         consistency: Consistency::Stale,
@@ -382,10 +385,16 @@ async fn read<T: Default>(
         wait_ms: CATCH_UP_MS,
         ..ReadOptions::default()
     };
-    match ask(options, "true").await? {
-        (own, rows) if own >= index => Ok(rows),
+    match Box::pin(call.send_to("", query.with(options))).await? {
+        (own, rows) if own.index >= index => Ok(rows),
         _ => Err(Failure::internal("this server is behind the leader: try again, or use ?stale")),
     }
+}
+
+/// Like [`read`], for a query with the index of the whole catalog. Leaders of all versions know the
+/// query for that index.
+async fn read_catalog<T: Default>(call: &Call<'_>, query: TypedQuery<T>) -> Result<T, Failure> {
+    read(call, query, operation::node_dump(NodeName::default())).await
 }
 
 /// Returns the IDs in a list with which the caller would reach no entry, in lower case. An example
@@ -401,7 +410,6 @@ pub async fn unusable_ids(call: &Call<'_>, list: List) -> Result<BTreeSet<String
 /// Selection of shared instances.
 #[derive(Clone, Copy)]
 pub enum Wanted<'a> {
-    All,
     Id(&'a str),
     Name(&'a str),
 }
@@ -411,13 +419,19 @@ pub async fn instances(
     call: &Call<'_>,
     wanted: Wanted<'_>,
 ) -> Result<Vec<CheckServiceNode>, Failure> {
-    let query = |meta| match wanted {
-        Wanted::All | Wanted::Id(_) => operation::all_health(Vec::new(), false, meta),
+    let rows = match wanted {
+        Wanted::Id(id) => {
+            read_catalog(call, operation::shared_instances(String::new(), [id.to_owned()].into()))
+                .await?
+        }
         Wanted::Name(name) => {
-            operation::service_health(name.into(), Vec::new(), false, NodeName::default(), meta)
+            let query = |value: &str| {
+                let meta = TextMap::from([(NODE_META_KEY.to_owned(), value.to_owned())]);
+                operation::service_health(name.into(), Vec::new(), false, NodeName::default(), meta)
+            };
+            read(call, query("true"), query("none")).await?
         }
     };
-    let rows = read(call, query).await?;
     let origin = origin(call);
     let mut rows = Arc::unwrap_or_clone(rows);
     rows.retain(|row| {
@@ -429,20 +443,64 @@ pub async fn instances(
     Ok(rows)
 }
 
-/// Returns the shared checks, each with its relation to the caller.
+/// Returns the IDs of the local entries whose keys depend on shared entries with the same IDs.
+fn contested_ids(call: &Call<'_>, list: List) -> BTreeSet<String> {
+    let claimant = Claimant::of(call);
+    call.state.agent.local.with_registry(|registry| {
+        let is_contested = |source, service| {
+            matches!(claimant.claim(registry, source, service), Claim::Last | Claim::Excluded)
+        };
+        match list {
+            List::Services => {
+                let found = registry
+                    .services()
+                    .values()
+                    .filter(|it| is_contested(it.source, &it.service.id));
+                found.map(|it| it.service.id.to_string()).collect()
+            }
+            List::Checks => {
+                let found = registry
+                    .checks()
+                    .values()
+                    .filter(|it| is_contested(it.source, &it.check.service_id));
+                found.map(|it| it.check.check_id.to_string()).collect()
+            }
+        }
+    })
+}
+
+/// Returns the shared instances for [`with_local`], each with its relation to the caller.
+pub async fn services(
+    call: &Call<'_>,
+) -> Result<Vec<(Relation, (NodeName, Arc<NodeService>))>, Failure> {
+    let origin = origin(call);
+    let (address, ids) = (origin.listed_address().to_owned(), contested_ids(call, List::Services));
+    let rows = read_catalog(call, operation::shared_instances(address, ids)).await?;
+    let related = rows.iter().map(|CheckServiceNode { node, service, .. }| {
+        let is_selected = origin.selects(&node.node, &service.address);
+        let relation =
+            if is_selected { relation(&origin.caller, service) } else { Relation::Distant };
+        (relation, (node.node.clone(), Arc::clone(service)))
+    });
+    Ok(related.collect())
+}
+
+/// Returns the shared checks for [`with_local`], each with its relation to the caller.
 pub async fn checks(call: &Call<'_>) -> Result<Vec<(Relation, Arc<HealthCheck>)>, Failure> {
-    let mut rows = read(call, operation::all_checks).await?;
-    let Origin { caller, selected, .. } = origin(call);
+    let origin = origin(call);
+    let (address, ids) = (origin.listed_address().to_owned(), contested_ids(call, List::Checks));
+    let rows = read_catalog(call, operation::shared_checks(address.clone(), ids)).await?;
+    let instances =
+        read_catalog(call, operation::shared_instances(address, BTreeSet::new())).await?;
+    let Origin { caller, selected, .. } = origin;
     let own = node_for(&caller);
     let chosen = (!selected.is_empty()).then(|| node_for(&selected));
-    rows.retain(|it| {
-        is_shared_node(&it.node) && chosen.as_ref().is_none_or(|node| it.node == *node)
-    });
-    let instances = instances(call, Wanted::All).await?;
     let related = instances.iter().filter(|it| relation(&caller, &it.service) != Relation::Other);
     let related = BTreeSet::from_iter(related.map(|it| (&it.node.node, &it.service.id)));
     let relation = |check: &HealthCheck| {
-        if check.node == own {
+        if chosen.as_ref().is_some_and(|node| check.node != *node) {
+            Relation::Distant
+        } else if check.node == own {
             Relation::Own
         } else if related.contains(&(&check.node, &check.service_id)) {
             Relation::Forwarded

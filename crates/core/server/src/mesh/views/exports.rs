@@ -92,9 +92,9 @@ fn is_mesh_gateway(instance: &Instance) -> bool {
     instance.service.kind == ServiceKind::MeshGateway
 }
 
-/// Returns the services of the mesh gateways of the datacenter. It visits the whole catalog.
+/// Returns the services of the mesh gateways of the datacenter.
 pub fn mesh_gateways(view: &View) -> Vec<ServiceName> {
-    let gateways = view.instances().filter(|it| is_mesh_gateway(it));
+    let gateways = view.instances_of_kind(ServiceKind::MeshGateway);
     let mut names = Vec::from_iter(gateways.map(|it| it.service.service.clone()));
     names.dedup_by(|a, b| model::same_name(a, b));
     names
