@@ -51,7 +51,8 @@ impl Cluster {
     ) -> Result<Self> {
         let data = tempfile::tempdir_in(std::env::current_dir()?)?;
         let mut cluster = Self {
-            path: path.to_owned(),
+            // The commands of the wide benchmark run in another directory.
+            path: std::path::absolute(path)?,
             cores: options.cores.clone(),
             envoy: options.programs.envoy.clone(),
             operations: options.operations.clone(),
