@@ -138,8 +138,13 @@ fn restored_checks_only_run_once_the_original_servers_are_gone() {
     assert_eq!(listener.accept().err().map(|it| it.kind()), Some(ErrorKind::WouldBlock));
 
     production.kill();
+    let probed =
+        || eventually("a probe", TIMEOUT, || listener.accept().map_err(|it| it.to_string()));
+    probed();
+    drop(drill);
+    while listener.accept().is_ok() {}
     let _recovered = restored(&snapshot, &arguments("-node=recovered"));
-    eventually("a probe", TIMEOUT, || listener.accept().map_err(|error| error.to_string()));
+    probed();
 }
 
 /// Acquires a lock with a new session, releases it, and returns its fencing token.

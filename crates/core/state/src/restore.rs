@@ -67,7 +67,7 @@ pub struct RestorePlan {
     pub revives: bool,
     /// Accessor IDs of the tokens that stay as they are, with their roles and policies.
     pub kept_tokens: Vec<String>,
-    /// True if a current server has the ID or the address of a server that saved the snapshot.
+    /// True if a current server has the ID of a server that saved the snapshot.
     pub is_from_own_servers: bool,
     /// Time on the leader's clock.
     pub time: Timestamp,

@@ -154,13 +154,11 @@ async fn restore(
         let planned = thread.run(move || planner.plan(&live, &state, &savers)).await;
         let (plan, report) = planned.map_err(|error| failed(error.to_string()))??;
         (Some(plan), report)
-    } else if planner.options.agent_tokens == model::restore::AgentTokens::Keep {
-        return Err(failed(
-            "not all servers can keep tokens in a restore: upgrade them; nothing was changed"
-                .to_owned(),
-        ));
+    } else if !planner.accepts_revival() {
+        let text = "not all servers are upgraded, so the restore would bring back revoked access and keep no \
+                    tokens: finish the upgrade, or pass only -revive (?revive); nothing was changed";
+        return Err(failed(text.to_owned()));
     } else {
-        tracing::warn!(target: "agent::server", "not all servers are upgraded, so this restore brings back revoked access");
         (None, RestoreReport::default())
     };
     tracing::info!(target: "agent::server", id, index, size, "restoring a snapshot");

@@ -110,6 +110,44 @@ fn deleted_policies_and_removed_links_stay_revoked_but_denials_return() {
 }
 
 #[test]
+fn a_demoted_token_stays_demoted_and_a_replaced_policy_keeps_its_denial() {
+    let agent = Guarded::start();
+    let policy = |name: &str, rules: &str| {
+        text(&agent.manage("PUT", "acl/policy", &json!({"Name": name, "Rules": rules})), "ID")
+    };
+    let link = |path: &str, names: &[&str]| {
+        let links = Vec::from_iter(names.iter().map(|name| json!({"Name": name})));
+        agent.manage("PUT", path, &json!({"Policies": links}))
+    };
+    let limits = r#"key "secret" { policy = "deny" } key "a" { policy = "read" }"#;
+    let broad = policy("broad", READ_KEYS);
+    let [replaced, deleted] = ["replaced", "deleted"].map(|name| policy(name, limits));
+    let tokens = [&[MANAGER][..], &["broad", "replaced"], &["broad", "deleted"]]
+        .map(|it| link("acl/token", it));
+    let path = |at: usize| format!("acl/token/{}", text(&tokens[at], "AccessorID"));
+    for key in ["kv/a", "kv/secret"] {
+        agent.manage("PUT", key, &json!(1));
+    }
+    let snapshot = save(&agent);
+    for id in [replaced, deleted] {
+        remove(&agent, &format!("acl/policy/{id}"));
+    }
+    policy("replaced", limits);
+    link(&path(0), &["replaced"]);
+    link(&path(1), &["broad", "replaced"]);
+    let narrow = json!({"Name": "broad", "Rules": r#"key "a" { policy = "read" }"#});
+    agent.manage("PUT", &format!("acl/policy/{broad}"), &narrow);
+
+    let listed = restore(&agent, "", &snapshot);
+    for token in &tokens {
+        let read = |key| agent.call("GET", key, &text(token, "SecretID"), &Value::Null).status;
+        assert_eq!(["kv/a", "kv/secret"].map(read), [200, 403], "{}", token["Policies"]);
+    }
+    assert_eq!(listed, "token token policy policy");
+    assert_eq!(agent.get("acl/policy/name/replaced")["Rules"], limits);
+}
+
+#[test]
 fn revoked_intentions_stay_revoked() {
     let agent = Guarded::start();
     let source = |name: &str, action: &str| json!({"Name": name, "Action": action});

@@ -2,7 +2,6 @@
 //! that the leader names keep working.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use model::restore::{ReportedObject, rules_grant};
 use model::{
@@ -20,6 +19,15 @@ struct Revoked<'a> {
     grant: Grant<'a>,
     /// Current version, if the grant was only narrowed or turned into a denial.
     current: Option<Grant<'a>>,
+}
+
+/// Roles and policies of a kept object that are copied from the replaced state.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Linked {
+    /// All, so that its permissions stay exactly as they are.
+    All,
+    /// Those that the snapshot lacks. The others are restored.
+    Missing,
 }
 
 /// Source of permissions of a token or a role.
@@ -97,7 +105,7 @@ impl Tables {
                 (Grant::Intention(_, old), Some(Grant::Intention(_, new))) => {
                     narrows(old, new) && is_recorded()
                 }
-                (_, Some(new)) => snapshot.has_only_lost_links(grant, new),
+                (_, Some(new)) => snapshot.has_lost_link(grant, new),
             };
             is_revoked.then_some(Revoked { grant, current })
         });
@@ -120,9 +128,9 @@ impl Tables {
         })
     }
 
-    /// Returns whether a token or role of this state has later lost links, and gained none. Losing a
-    /// policy that only denies is no revocation.
-    fn has_only_lost_links(&self, old: Grant<'_>, new: Grant<'_>) -> bool {
+    /// Returns whether a token or role of this state has later lost a link. Losing a policy that only
+    /// denies is no revocation.
+    fn has_lost_link(&self, old: Grant<'_>, new: Grant<'_>) -> bool {
         let is_later = match (old, new) {
             (Grant::Token(old), Grant::Token(new)) => {
                 // Each cluster has its own anonymous token.
@@ -136,10 +144,14 @@ impl Tables {
             let Link::Policy(id) = link else { return false };
             self.acl.policies.get(&key([id])).is_some_and(|it| !rules_grant(&it.rules))
         };
-        is_later && {
-            let (old, new) = (links(old), links(new));
-            new.len() < old.len() && new.is_subset(&old) && !old.difference(&new).any(denies)
-        }
+        is_later && !links(old).difference(&links(new)).all(denies)
+    }
+
+    /// Returns the IDs of the policies that apply to a token, also through its roles.
+    fn policies_of<'a>(&'a self, token: &'a AclToken) -> BTreeSet<&'a str> {
+        let roles = token.roles.iter().filter_map(|it| self.acl.roles.get(&key([&it.id])));
+        let links = token.policies.iter().chain(roles.flat_map(|it| &it.policies));
+        links.map(|it| &*it.id).filter(|id| self.acl.policies.get(&key([id])).is_some()).collect()
     }
 }
 
@@ -158,27 +170,29 @@ impl Draft {
         if plan.revives {
             revoked.iter().for_each(|it| self.regrant(it.grant));
         } else {
-            self.revoke_again(index, &revoked);
+            self.revoke_again(index, live, &revoked);
+            self.keep_denials(index, live, &snapshot);
         }
         // New servers may have been configured with a management token that the snapshot has revoked.
         let is_foreign = !live.has_origin_of(&snapshot);
         let kept = plan.kept_tokens.iter().filter_map(|it| live.acl.tokens.get(&key([it])));
         for token in kept.filter(|it| !(is_foreign && snapshot.was_revoked(&it.secret_id))) {
-            self.keep_token(index, live, token);
+            self.keep_token(index, live, token, Linked::All);
         }
         revoked.iter().map(|it| it.grant.reported()).collect()
     }
 
-    fn revoke_again(&mut self, index: u64, revoked: &[Revoked<'_>]) {
+    fn revoke_again(&mut self, index: u64, live: &Tables, revoked: &[Revoked<'_>]) {
         // Each entry is written once, however many of its sources change.
         let mut entries = BTreeMap::<&str, BTreeMap<Bytes, Option<&IntentionSource>>>::new();
-        for Revoked { grant, current } in revoked {
+        // Deletions come first, because they free the names of the objects that replaced them.
+        let (deleted, changed): (Vec<_>, Vec<_>) =
+            revoked.iter().partition(|it| it.current.is_none());
+        for Revoked { grant, current } in deleted.into_iter().chain(changed) {
             match (*grant, *current) {
-                (Grant::Token(_), Some(Grant::Token(new))) => self.insert_token(new.clone()),
-                (Grant::Role(old), Some(Grant::Role(new))) => {
-                    self.insert_role(AclRole { name: old.name.clone(), ..new.clone() });
-                }
-                (Grant::Token(it), _) => self.delete_token(index, &it.accessor_id),
+                (_, Some(Grant::Token(new))) => self.keep_token(index, live, new, Linked::Missing),
+                (_, Some(Grant::Role(new))) => self.keep_role(index, live, new, Linked::Missing),
+                (Grant::Token(it), _) => self.withhold_token(index, live, it),
                 (Grant::Role(it), _) => self.delete_role(index, &it.id),
                 (Grant::Policy(it), _) => self.delete_policy(index, &it.id),
                 (Grant::AuthMethod(it), _) => self.delete_auth_method(index, &it.name),
@@ -210,24 +224,65 @@ impl Draft {
         }
     }
 
+    /// Deletes a token that the state `live` lacks. An earlier restore may only have dropped it, so
+    /// this records no new deletion, which would make its proxies deny their callers.
+    fn withhold_token(&mut self, index: u64, live: &Tables, token: &AclToken) {
+        self.delete_token(index, &token.accessor_id);
+        if !live.was_deleted(&token.secret_id, token.local) {
+            self.regrant(Grant::Token(token));
+        }
+    }
+
+    /// Gives each token that has lost a `deny` rule of the snapshot its permissions in `live`. The
+    /// rest of its restored policies could otherwise allow what neither state did.
+    fn keep_denials(&mut self, index: u64, live: &Tables, snapshot: &Tables) {
+        let denying =
+            snapshot.acl.policies.iter().filter(|it| it.rules.to_lowercase().contains("deny"));
+        let denying = BTreeSet::from_iter(denying.map(|it| &*it.id));
+        let restored = self.tables.clone();
+        for old in snapshot.acl.tokens.iter() {
+            let secret = old.secret_id.secret().as_bytes();
+            let Some(new) = restored.acl.secrets.get(secret) else { continue };
+            let (before, after) = (snapshot.policies_of(old), restored.policies_of(new));
+            if before.difference(&after).any(|id| denying.contains(id)) {
+                match live.acl.secrets.get(secret) {
+                    Some(current) => self.keep_token(index, live, current, Linked::All),
+                    None => self.withhold_token(index, live, new),
+                }
+            }
+        }
+    }
+
+    fn keep_policies(&mut self, index: u64, live: &Tables, links: &[AclLink], linked: Linked) {
+        for policy in links.iter().filter_map(|it| live.acl.policies.get(&key([&it.id]))) {
+            let acl = &self.tables.acl;
+            if linked == Linked::All || acl.policies.get(&key([&policy.id])).is_none() {
+                let owner = acl.policy_names.get(&key([&policy.name])).map(|it| &*it.id);
+                let name = free_name(&policy.name, &policy.id, owner);
+                self.put_policy(index, AclPolicy { name, ..AclPolicy::clone(policy) });
+            }
+        }
+    }
+
+    /// Copies a role of the state `live` with its policies.
+    fn keep_role(&mut self, index: u64, live: &Tables, role: &AclRole, linked: Linked) {
+        self.keep_policies(index, live, &role.policies, linked);
+        let owner = self.tables.acl.role_names.get(&key([&role.name])).map(|it| &*it.id);
+        let name = free_name(&role.name, &role.id, owner);
+        self.put_role(index, AclRole { name, ..role.clone() });
+    }
+
     /// Copies a token of the state `live` with its roles and policies.
-    fn keep_token(&mut self, index: u64, live: &Tables, token: &Arc<AclToken>) {
-        let roles = token.roles.iter().filter_map(|it| live.acl.roles.get(&key([&it.id])));
-        let mut policies: Vec<&AclLink> = token.policies.iter().collect();
-        for role in roles {
-            policies.extend(&role.policies);
-            let owner = self.tables.acl.role_names.get(&key([&role.name])).map(|it| &*it.id);
-            let name = free_name(&role.name, &role.id, owner);
-            self.put_role(index, AclRole { name, ..AclRole::clone(role) });
+    fn keep_token(&mut self, index: u64, live: &Tables, token: &AclToken, linked: Linked) {
+        for role in token.roles.iter().filter_map(|it| live.acl.roles.get(&key([&it.id]))) {
+            if linked == Linked::All || self.tables.acl.roles.get(&key([&role.id])).is_none() {
+                self.keep_role(index, live, role, linked);
+            }
         }
-        for policy in policies.iter().filter_map(|it| live.acl.policies.get(&key([&it.id]))) {
-            let owner = self.tables.acl.policy_names.get(&key([&policy.name])).map(|it| &*it.id);
-            let name = free_name(&policy.name, &policy.id, owner);
-            self.put_policy(index, AclPolicy { name, ..AclPolicy::clone(policy) });
-        }
+        self.keep_policies(index, live, &token.policies, linked);
         let same_secret = self.tables.acl.secrets.get(token.secret_id.secret().as_bytes());
-        let accessor_id = same_secret.unwrap_or(token).accessor_id.clone();
-        self.put_token(index, AclToken { accessor_id, ..AclToken::clone(token) });
+        let accessor_id = same_secret.map_or(&token.accessor_id, |it| &it.accessor_id).clone();
+        self.put_token(index, AclToken { accessor_id, ..token.clone() });
     }
 }
 

@@ -108,7 +108,7 @@ fn a_deletion_before_the_upgrade_only_affects_snapshots_of_the_same_data() {
     assert!(!cluster.was_deleted("leaked"), "a replay must produce the same state");
     cluster.apply(&Command::Checkpoint(Level::REVOCATIONS));
     cluster.restore(&snapshot);
-    assert!(!cluster.has("leaked"));
+    assert!(!cluster.has("leaked") && !cluster.was_deleted("leaked"), "it may have been dropped");
     cluster.restore(&other.save());
     assert!(cluster.has("foreign"));
 }

@@ -13,6 +13,8 @@ use super::context::LeaderContext;
 
 /// Interval of the probes of the original servers.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval of the probes once the original servers have responded.
+const RUNNING_PROBE_INTERVAL: Duration = Duration::from_secs(3);
 /// Number of probes without a response after which the original servers count as gone.
 const PROBES_MAX: u32 = 5;
 
@@ -21,6 +23,7 @@ const PROBES_MAX: u32 = 5;
 pub(super) struct StandbyWatch {
     /// Index of the restore that the probes belong to.
     since: u64,
+    /// Number of probes since the last response.
     probes: u32,
     next_probe: Option<Instant>,
 }
@@ -44,7 +47,7 @@ impl StandbyWatch {
             let done = context.local.take_over("an agent of the snapshot has joined").await;
             return done.is_err().then_some(now + PROBE_INTERVAL);
         }
-        if standby.is_original_running.is_some() {
+        if standby.is_original_running == Some(false) {
             return None;
         }
         if self.since != standby.since {
@@ -52,26 +55,37 @@ impl StandbyWatch {
         }
         let responds = self.probes > 0
             && standby.servers.iter().any(|(name, _)| responders.contains(name.as_str()));
-        if !responds && self.next_probe.is_some_and(|at| now < at) {
+        let is_due = self.next_probe.is_none_or(|at| now >= at);
+        if responds {
+            self.probes = 0;
+        }
+        let is_gone = is_due && self.probes >= PROBES_MAX;
+        if is_gone || responds && standby.is_original_running.is_none() {
+            let step = RestoreStep::Original { is_running: responds };
+            // After a failure, the next probes lead here again.
+            let _ = context.local.change_standby(standby.since, step).await;
+        }
+        if !is_due {
             return self.next_probe;
         }
-        if responds || self.probes >= PROBES_MAX {
-            let step = RestoreStep::Original { is_running: responds };
-            if context.local.change_standby(standby.since, step).await.is_ok() {
-                return None;
-            }
-        }
         let ports = ports();
+        let members = context.lan.members();
         let servers = standby
             .servers
             .iter()
             .filter_map(|(name, ip)| Some((name, ip.parse::<IpAddr>().ok()?)));
+        // A new server with the name and the address of an original one would answer for it.
+        let servers = servers.filter(|(name, ip)| {
+            !members.iter().any(|it| *it.name == *name.as_str() && it.addr.ip() == *ip)
+        });
         let targets = servers.flat_map(|(name, ip)| {
             ports.iter().map(move |port| (Arc::from(name.as_str()), SocketAddr::new(ip, *port)))
         });
         context.lan.ping_absent(&Vec::from_iter(targets));
         self.probes += 1;
-        self.next_probe = Some(now + PROBE_INTERVAL);
+        let is_running = standby.is_original_running == Some(true);
+        self.next_probe =
+            Some(now + if is_running { RUNNING_PROBE_INTERVAL } else { PROBE_INTERVAL });
         self.next_probe
     }
 }

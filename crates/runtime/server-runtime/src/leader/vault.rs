@@ -35,9 +35,10 @@ pub(super) async fn maintain(context: &LeaderContext) {
         );
     }
     let mut compare_at = Instant::now();
+    let mut warn_at = Instant::now();
     let mut failures = 0;
     loop {
-        match Box::pin(step(context, &mut compare_at)).await {
+        match Box::pin(step(context, &mut compare_at, &mut warn_at)).await {
             Ok(()) => failures = 0,
             Err(error) => {
                 tracing::error!(target: "agent::connect", %error, "failed to maintain the certificate authority in Vault, will retry");
@@ -48,7 +49,11 @@ pub(super) async fn maintain(context: &LeaderContext) {
     }
 }
 
-async fn step(context: &LeaderContext, compare_at: &mut Instant) -> Result<(), RequestError> {
+async fn step(
+    context: &LeaderContext,
+    compare_at: &mut Instant,
+    warn_at: &mut Instant,
+) -> Result<(), RequestError> {
     let authority = &context.local.authority;
     let is_primary = !context.local.replicator().is_from_primary();
     let _changing = authority.changing.lock().await;
@@ -68,8 +73,12 @@ async fn step(context: &LeaderContext, compare_at: &mut Instant) -> Result<(), R
     let Some(vault) = authority.vault_of(&ca)? else { return Ok(()) };
     // A token that may not renew itself can still renew the certificate.
     let token = vault.renew_token().await.map_err(vault_failure);
-    let is_own = context.local.require_own_vault().is_ok();
-    if is_primary && is_own && !ca.is_secondary() && Instant::now() >= *compare_at {
+    if let Err(error) = context.local.require_own_vault() {
+        if Instant::now() >= *warn_at {
+            tracing::warn!(target: "agent::connect", %error, "the intermediate certificate is not renewed");
+            *warn_at = Instant::now() + COMPARE_INTERVAL;
+        }
+    } else if is_primary && !ca.is_secondary() && Instant::now() >= *compare_at {
         if let Some(renewed) = vault.renewed(&ca, SystemTime::now()).await.map_err(vault_failure)? {
             store(context, renewed).await?;
         }

@@ -36,7 +36,7 @@ pub(crate) struct Restores {
 
 /// Inputs of the plan of a restore, besides the two states.
 pub(crate) struct Planner {
-    pub(crate) options: RestoreOptions,
+    options: RestoreOptions,
     /// Secret of the caller.
     token: Token,
     settings: AclSettings,
@@ -46,6 +46,11 @@ pub(crate) struct Planner {
 }
 
 impl Planner {
+    /// Returns whether the caller accepts a restore without a plan.
+    pub(crate) fn accepts_revival(&self) -> bool {
+        self.options.revives && self.options.agent_tokens != AgentTokens::Keep
+    }
+
     /// Returns the plan for replacing `live` with `snapshot`, and its effects. This can take seconds.
     /// `savers` is the Raft configuration in the archive.
     pub(crate) fn plan(
@@ -54,10 +59,9 @@ impl Planner {
         snapshot: &Snapshot,
         savers: &[archive::Server],
     ) -> Result<(RestorePlan, RestoreReport), RequestError> {
-        // A server at the same address has replaced the earlier one, even with a new ID.
-        let has_saved = |it: &model::RaftServer| {
-            savers.iter().any(|other| other.id == it.id.as_str() || other.address == it.address)
-        };
+        // An equal address proves nothing: a drill can run in a copy of the network.
+        let has_saved =
+            |it: &model::RaftServer| savers.iter().any(|other| other.id == it.id.as_str());
         let mut plan = RestorePlan {
             revives: self.options.revives,
             kept_tokens: Vec::new(),
