@@ -7,8 +7,11 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use serde_json::json;
 use tests::attacks::{HARDENED, ROOT};
 use tests::{Agent, Program, eventually, text_of};
+
+use crate::diagnosis::put;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -160,4 +163,35 @@ fn no_secret_of_a_definition_is_published_and_the_target_still_gets_it() {
     let lines = texts.iter().flat_map(|text| text.split(['\n', ',']));
     let found: Vec<&str> = lines.filter(|line| line.contains("CANARY")).collect();
     assert!(found.is_empty(), "{found:#?}");
+}
+
+#[test]
+fn only_a_writer_reads_the_secrets_of_a_definition_in_the_catalog() {
+    const READER: &str = "5ec2e700-0000-4000-8000-000000000002";
+    let agent = Agent::server(&Program::ours(), &[HARDENED]);
+    let rules = r#"service_prefix "" { policy = "read" } node_prefix "" { policy = "read" }"#;
+    put(&agent, "acl/policy", &json!({"Name": "reader", "Rules": rules}));
+    put(&agent, "acl/token", &json!({"SecretID": READER, "Policies": [{"Name": "reader"}]}));
+    let definition = json!({
+        "HTTP": "http://CANARY@127.0.0.1:1/ping?key=CANARY", "Header": {"X-Id": ["CANARY"]},
+        "Body": "CANARY", "ScriptArgs": ["check", "CANARY"], "Interval": "1h",
+    });
+    let check = json!({"Name": "ping", "ServiceID": "db", "Definition": definition});
+    let service = json!({"Service": "db"});
+    let body = json!({"Node": "db1", "Address": "127.0.0.1", "Service": service, "Check": check});
+    put(&agent, "catalog/register", &body);
+    let read = |path: &str, token| agent.get_json(&format!("/v1/{path}token={token}")).to_string();
+    for path in [
+        "health/service/db?",
+        "health/service/db?cached&",
+        "health/checks/db?",
+        "health/node/db1?",
+        "health/state/any?",
+        "internal/ui/node/db1?",
+    ] {
+        let text = read(path, READER);
+        assert!(text.contains("127.0.0.1:1/ping") && !text.contains("CANARY"), "{path}: {text}");
+    }
+    // Programs such as consul-esm run the checks that they read here.
+    assert_eq!(read("health/state/any?", ROOT).matches("CANARY").count(), 5);
 }
