@@ -317,7 +317,9 @@ fn follow_authority(
 /// Returns the tokens of this agent, including persisted ones.
 pub(crate) fn tokens(config: &Config) -> Result<Tokens> {
     let token_dir = config.data_dir.as_deref().filter(|_| config.acl.token_persistence);
-    Tokens::open(config.acl.tokens.clone(), token_dir).context("cannot read acl-tokens.json in the data directory; repair it, or remove it and its copy to use the configured tokens")
+    let open =
+        if config.acl.is_token_persistence_given { Tokens::open } else { Tokens::open_current };
+    open(config.acl.tokens.clone(), token_dir).context("cannot read acl-tokens.json in the data directory; repair it, or remove it and its copy to use the configured tokens")
 }
 
 /// Loads the certificates for HTTPS and RPC.

@@ -180,6 +180,10 @@ impl Job {
             Ok(fencing_token) => self.hold(&contender, fencing_token, &mut signals).await,
             Err(error) => Err(error),
         };
+        // A release would let the next holder start without the lock-delay.
+        if outcome.as_ref().is_err_and(anyhow::Error::is::<StillRunning>) {
+            return outcome;
+        }
         if let Err(error) = contender.release().await {
             return outcome.and(Err(anyhow!("Lock release failed: {error}")));
         }
@@ -224,7 +228,7 @@ impl Job {
                         self.print_verbose("Shutdown triggered, killing child");
                         let ending = child.end().await;
                         // The child may have exited on the same signal, and left others running.
-                        descendants.end(&mut child.guard).await?;
+                        end_all(contender, &descendants, &mut child).await?;
                         break ending;
                     }
                 }
@@ -241,7 +245,7 @@ impl Job {
             }
         };
         if matches!(ending, Ending::Failed(_)) {
-            descendants.end(&mut child.guard).await?;
+            end_all(contender, &descendants, &mut child).await?;
         }
         self.print_verbose("Child terminated, releasing lock");
         Ok(match ending {
@@ -278,6 +282,38 @@ impl Job {
         if !self.passes_stdin {
             program.stdin(Stdio::null());
         }
+    }
+}
+
+/// Error for processes that have outlived the lock.
+#[derive(Debug, thiserror::Error)]
+#[error("The lock was lost, and processes of the child are still running")]
+struct StillRunning;
+
+/// Ends the remaining processes. It keeps the lock while some cannot be killed, such as those that
+/// `sudo` has started.
+async fn end_all(
+    contender: &Contender,
+    descendants: &Descendants,
+    child: &mut Guarded,
+) -> Result<(), StillRunning> {
+    let mut lost = std::pin::pin!(contender.lost());
+    let mut is_lost = false;
+    loop {
+        let mut attempt = std::pin::pin!(descendants.end(&mut child.guard));
+        let ended = tokio::select! {
+            ended = &mut attempt => ended,
+            () = &mut lost => {
+                is_lost = true;
+                attempt.await
+            }
+        };
+        let Err(error) = ended else { return Ok(()) };
+        eprintln!("Error stopping handler: {error}");
+        if is_lost {
+            return Err(StillRunning);
+        }
+        sleep(MONITOR_RETRY_DELAY).await;
     }
 }
 

@@ -511,6 +511,8 @@ pub struct Acl {
     pub key_list_policy: bool,
     /// Store tokens that are set over HTTP in the data directory.
     pub token_persistence: bool,
+    /// True if the configuration names that setting, instead of relying on its default.
+    pub is_token_persistence_given: bool,
     /// Replicate tokens from the primary datacenter instead of only resolving them there.
     pub token_replication: bool,
     /// Tokens of this agent.

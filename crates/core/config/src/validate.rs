@@ -348,6 +348,7 @@ fn acl(reader: &mut Reader<'_>) -> Acl {
         token_ttl: token_ttl(reader),
         key_list_policy: reader.flag("acl.enable_key_list_policy"),
         token_persistence: reader.flag("acl.enable_token_persistence"),
+        is_token_persistence_given: reader.is_given("acl.enable_token_persistence"),
         token_replication: reader.flag("acl.enable_token_replication"),
         tokens,
     }

@@ -77,12 +77,17 @@ impl StoredTokens {
     /// is no new value. A token without a digest, as in Consul's files, gets the current one.
     fn yield_to(&mut self, configured: &AclTokens) {
         for (kind, name, token) in by_kind(configured) {
-            if token.secret().is_empty() || self.slot(kind).is_none() {
+            if self.slot(kind).is_none() {
                 continue;
             }
-            let current = digest(token);
-            if *self.superseded.entry(name.to_owned()).or_insert_with(|| current.clone()) != current
-            {
+            // An empty digest waits for the first value, which `auto_config` can supply later.
+            let known = self.superseded.entry(name.to_owned()).or_default();
+            if token.secret().is_empty() {
+                continue;
+            }
+            if known.is_empty() {
+                *known = digest(token);
+            } else if *known != digest(token) {
                 tracing::info!(
                     target: "agent::acl",
                     "acl.tokens.{name} has changed, and replaces the token from `consul acl set-agent-token`"
@@ -137,8 +142,26 @@ impl Tokens {
     /// Returns an error if the file can be neither read nor repaired. The configured tokens are no
     /// substitute, because they may have been replaced to revoke them.
     pub fn open(configured: AclTokens, dir: Option<&Path>) -> std::io::Result<Self> {
+        Self::load(configured, dir, true)
+    }
+
+    /// Like [`Self::open`], but ignores the tokens without a digest. They are from a time when
+    /// persistence had to be enabled, and may have been out of use since it was turned off.
+    ///
+    /// # Errors
+    /// See [`Self::open`].
+    pub fn open_current(configured: AclTokens, dir: Option<&Path>) -> std::io::Result<Self> {
+        Self::load(configured, dir, false)
+    }
+
+    fn load(configured: AclTokens, dir: Option<&Path>, keeps_all: bool) -> std::io::Result<Self> {
         let file = dir.map(|dir| dir.join("acl-tokens.json"));
-        let set = file.as_deref().map_or(Ok(None), read)?.unwrap_or_default();
+        let mut set: StoredTokens = file.as_deref().map_or(Ok(None), read)?.unwrap_or_default();
+        for (kind, name, _) in by_kind(&configured) {
+            if !keeps_all && !set.superseded.contains_key(name) {
+                *set.slot(kind) = None;
+            }
+        }
         let tokens =
             Self { inner: RwLock::new(Inner { set, ..Inner::default() }), file: Mutex::new(file) };
         tokens.configure(configured);
@@ -355,6 +378,17 @@ mod tests {
             let works = ["old", "new"].map(|it| tokens.is_recovery(&Token::new(it)));
             assert_eq!(works, [false, true], "{key}");
         }
+    }
+
+    #[test]
+    fn a_file_without_digests_needs_the_setting_once() {
+        let dir = tempfile::tempdir().expect("a folder");
+        std::fs::write(dir.path().join("acl-tokens.json"), r#"{"default":"old"}"#)
+            .expect("written");
+        let by_default = || Tokens::open_current(AclTokens::default(), Some(dir.path()));
+        assert_eq!(by_default().expect("readable").default_token(), Token::default());
+        Tokens::open(AclTokens::default(), Some(dir.path())).expect("readable");
+        assert_eq!(by_default().expect("readable").default_token(), Token::new("old"));
     }
 
     #[test]

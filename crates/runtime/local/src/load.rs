@@ -151,6 +151,8 @@ impl LocalAgent {
         let defined = self.define(services, checks).await;
         // Only once, because each notification makes the watchers read all registrations.
         self.notify();
+        // Unchanged definitions cause no write, but a reload also repairs the catalog.
+        self.sync_now();
         let defined = defined?;
         for check in old_checks.iter().filter(|check| !defined.contains(&check.check_id)) {
             let gone = self.deregister_check(&check.check_id, &Author::local()).await;

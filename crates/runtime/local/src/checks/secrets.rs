@@ -20,6 +20,19 @@ const SECRETS_MAX: usize = 64;
 /// Headers with long values that are no secrets.
 const PLAIN_HEADERS: [&str; 4] = ["host", "accept", "content-type", "user-agent"];
 
+/// Starts of the names of programs, each with its short flag for a password. Other programs use
+/// the same flags for ports and more.
+const PASSWORD_FLAGS: [(&str, &str); 8] = [
+    ("mysql", "-p"),
+    ("check_mysql", "-p"),
+    ("mariadb", "-p"),
+    ("mongo", "-p"),
+    ("sshpass", "-p"),
+    ("redis-cli", "-a"),
+    ("valkey-cli", "-a"),
+    ("ldap", "-w"),
+];
+
 /// Values of a definition that no output may contain.
 #[derive(Debug, Default)]
 pub(crate) struct Secrets(Vec<String>);
@@ -37,6 +50,14 @@ impl Secrets {
             }
         }
         secrets.add(&probe.body, false);
+        // In JSON and in a form, a value follows its name.
+        let words = probe.body.split(['"', '=', '&', ':', ',', '{', '}']).map(str::trim);
+        let words = words.filter(|it| !it.is_empty());
+        for (name, value) in words.clone().zip(words.skip(1)) {
+            if names_secret(name) {
+                secrets.add(value, true);
+            }
+        }
         secrets
     }
 
@@ -45,9 +66,20 @@ impl Secrets {
     pub(crate) fn of_arguments(args: &[String]) -> Self {
         let mut secrets = Self::default();
         let mut is_announced = false;
+        let (mut previous, mut short_flag) = ("", None);
         for word in args.iter().flat_map(|it| it.split_whitespace()) {
             let word = word.trim_matches(['"', '\'', ';']);
             secrets.add_url(word);
+            let program = word.rsplit('/').next().unwrap_or_default();
+            let known = PASSWORD_FLAGS.iter().find(|(name, _)| program.starts_with(name));
+            short_flag = known.map(|(_, flag)| *flag).or(short_flag);
+            let password = match previous {
+                "-u" | "--user" => word.split_once(':').map(|(_, password)| password),
+                _ if short_flag == Some(previous) => Some(word),
+                _ => short_flag.and_then(|flag| word.strip_prefix(flag)),
+            };
+            secrets.add(password.unwrap_or_default().trim_matches(['"', '\'']), true);
+            previous = word;
             match word.split_once('=') {
                 _ if is_announced && !word.starts_with('-') => secrets.add(word, true),
                 Some((name, value)) if names_secret(name) => {
@@ -106,6 +138,19 @@ mod tests {
         let output = "app: s/ecret k123 0123456789ab Bearer t456 up=true".to_owned();
         let shown = Secrets::of_request(&probe).remove_from(output);
         assert_eq!(shown, "app: *** *** *** Bearer *** up=true");
+    }
+
+    #[test]
+    fn short_flags_and_fields_of_a_body_are_secrets() {
+        let line = "psql -p 5432; curl -u me:c123; /bin/mysqladmin -pm456; redis-cli -a r789";
+        assert_eq!(
+            Secrets::of_arguments(&[line.to_owned()]).remove_from(line.to_owned()),
+            "psql -p 5432; curl -u me:***; /bin/mysqladmin -p***; redis-cli -a ***"
+        );
+        for body in [r#"{"user": "demo", "password": "p123"}"#, "user=demo&password=p123"] {
+            let probe = HttpProbe { body: body.to_owned(), ..HttpProbe::default() };
+            assert_eq!(Secrets::of_request(&probe).remove_from("demo p123".to_owned()), "demo ***");
+        }
     }
 
     #[test]
