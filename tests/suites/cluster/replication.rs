@@ -395,8 +395,10 @@ fn revocations_pass_an_exhausted_rate_limit() {
 
 #[test]
 fn a_new_primary_destroys_no_local_entries_until_that_is_accepted() {
+    const KEYS: &str = r#"kv_replication { source_datacenter = "dc1" prefixes = ["app/"] }"#;
     let entry = |name: &str| json!({"Kind": "service-defaults", "Name": name}).to_string();
     let source = Agent::server(&Program::ours(), &["-datacenter=dc1"]);
+    source.put("/v1/kv/app/a", "1");
     source.put("/v1/config", &entry("shared"));
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("primary.hcl");
@@ -404,29 +406,35 @@ fn a_new_primary_destroys_no_local_entries_until_that_is_accepted() {
         format!("-config-file={}", file.display()),
         format!("-retry-join-wan={}", source.address()),
     );
-    let with_entry = |datacenter: &str, name| {
-        std::fs::write(&file, "log_level = \"info\"").unwrap();
+    let with_entry = |datacenter: &str, name, more: &str| {
+        std::fs::write(&file, more).unwrap();
         let mut agent = Agent::server(
             &Program::ours(),
             &[&format!("-datacenter={datacenter}"), &settings, &join],
         );
         agent.put("/v1/config", &entry(name));
+        if more == KEYS {
+            until(&agent, "", ("GET", "/v1/kv/app/a"), 200, "");
+        }
         agent.terminate();
         std::fs::write(&file, "primary_datacenter = \"dc1\"").unwrap();
         agent.restart();
         agent.wait_for_leader();
         agent
     };
-    let (with_own, with_same) = (with_entry("dc2", "own"), with_entry("dc3", "shared"));
+    let with_same = with_entry("dc2", "shared", "log_level = \"info\"");
+    let paused = [with_entry("dc3", "own", "log_level = \"info\""), with_entry("dc4", "own", KEYS)];
     source.put("/v1/config", &entry("later"));
     let [own, later] = ["own", "later"].map(|name| format!("/v1/config/service-defaults/{name}"));
     until(&with_same, "", ("GET", &later), 200, "");
-    eventually("the pause", TIMEOUT, || {
-        assert_ne!(send_request(&with_own, "", ("GET", &own), "").0, 404);
-        let rendered = with_own.output_of(&["operator", "replication"]);
-        if rendered.contains("service-defaults/own") { Ok(()) } else { Err(rendered) }
-    });
-    drop(with_own.output_of(&["operator", "replication", "-accept-source=dc1"]));
-    until(&with_own, "", ("GET", &later), 200, "");
-    until(&with_own, "", ("GET", &own), 404, "");
+    for with_own in &paused {
+        eventually("the pause", TIMEOUT, || {
+            assert_ne!(send_request(with_own, "", ("GET", &own), "").0, 404);
+            let rendered = with_own.output_of(&["operator", "replication"]);
+            if rendered.contains("service-defaults/own") { Ok(()) } else { Err(rendered) }
+        });
+        drop(with_own.output_of(&["operator", "replication", "-accept-source=dc1"]));
+        until(with_own, "", ("GET", &later), 200, "");
+        until(with_own, "", ("GET", &own), 404, "");
+    }
 }

@@ -66,9 +66,11 @@ fn check_step(operation: KeyOperation, key: &str, installed: &[KeyReport]) -> Re
     let (state, step) =
         if is_use { ("have the key", "-install") } else { ("use another key", "-use") };
     let name = if pool.wan { "the WAN pool" } else { &pool.datacenter };
+    let cause = pool.error.as_ref().map(|it| format!(" ({it})")).unwrap_or_default();
     Err(Failure::internal(format!(
-        "nothing was changed: only {} of {} members in {name} confirm that they {state}, and the \
-         others would be cut off; repeat `consul keyring {step}` until it succeeds",
+        "nothing was changed: only {} of {} members in {name} confirm that they {state}{cause}, and the \
+         others would be cut off; repeat `consul keyring {step}` until it succeeds, or remove \
+         members that are gone with `consul force-leave`",
         ready(pool),
         pool.num_nodes
     )))

@@ -156,7 +156,7 @@ impl Server {
     }
 
     /// Accepts the identity that [`Server::check_source`] has last refused, and starts the paused
-    /// replication of keys from that source.
+    /// replication from that source.
     pub(super) async fn accept_source(&self, source: &str) -> Result<(), ProposeError> {
         let replicator = self.replicator();
         let seen = replicator.seen_ids.lock().get(source).copied();
@@ -166,6 +166,9 @@ impl Server {
             ReplicatedKind::Keys(prefix) if from == source => Some(prefix),
             _ => None,
         });
+        let global =
+            replicator.is_primary(source).then(|| Key::from(crate::replication::GLOBAL_DATA));
+        let prefixes = global.iter().chain(prefixes);
         let paused = Vec::from_iter(prefixes.filter(|it| replicator.paused.lock().contains(*it)));
         if rebuilt.is_none() && paused.is_empty() {
             let text = format!(

@@ -11,6 +11,9 @@ use parking_lot::Mutex;
 use rpc::limits;
 use server::replication::{Primary, ReplicatedKind};
 
+/// Stands for ACL objects and config entries among the key prefixes. No such key is replicated.
+pub(crate) const GLOBAL_DATA: &str = "_replication/global";
+
 /// Replication status by kind of data and source datacenter.
 #[derive(Debug, Default)]
 pub struct Replicator {
@@ -92,6 +95,11 @@ impl Replicator {
     #[must_use]
     pub fn is_from_primary(&self) -> bool {
         self.primary.is_some()
+    }
+
+    /// Returns whether another datacenter is the primary.
+    pub(crate) fn is_primary(&self, datacenter: &str) -> bool {
+        self.primary.as_ref().is_some_and(|it| it.datacenter == datacenter)
     }
 
     /// Resets the status at the start of a leadership, and again when the returned guard is

@@ -16,7 +16,9 @@ use state::{Source, Table, View};
 
 pub use ownership::{Primary, belongs_to_primary};
 use steps::MARKS;
-pub use steps::{has_started, progress_of, replaced, start, steps, within_quota};
+pub use steps::{
+    has_marks, has_own, has_started, progress_of, replaced, start, steps, within_quota,
+};
 
 use crate::acl::{self, Caller};
 use crate::limits::{DELETED_NAME_BYTES, KEY_PAGE_BYTES};

@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use acl::{Level, Resource};
-use model::{AclPolicy, AclRole, AclToken, ConfigEntry, Key};
+use model::{
+    ANONYMOUS_ACCESSOR, AclPolicy, AclRole, AclToken, ConfigEntry, Key, MANAGEMENT_POLICY_ID,
+    READ_ONLY_POLICY_ID,
+};
 use state::{AclCommand, Command, DeleteConfigEntry, PutConfigEntry, View};
 
 use super::{MARKS, ReplicatedKind};
@@ -97,6 +100,25 @@ impl ReplicatedObject {
             }
             Self::Entry(entry) => view.kv(&entry.key).cloned().map(Self::Entry),
         }
+    }
+
+    pub(super) fn is_built_in(&self) -> bool {
+        match self {
+            Self::Policy(it) => {
+                [MANAGEMENT_POLICY_ID, READ_ONLY_POLICY_ID].contains(&it.id.as_str())
+            }
+            Self::Token(it) => it.accessor_id == ANONYMOUS_ACCESSOR,
+            Self::Role(_) | Self::ConfigEntry(_) | Self::Entry(_) => false,
+        }
+    }
+
+    /// Returns whether a view has an object with the random ID of this one, which it can only have
+    /// got by replication.
+    #[must_use]
+    pub fn has_copy_in(&self, view: &View) -> bool {
+        matches!(self, Self::Policy(_) | Self::Role(_) | Self::Token(_))
+            && !self.is_built_in()
+            && self.counterpart(view).is_some()
     }
 
     /// Returns another object in a view with the same unique value: the name of a policy or role,

@@ -35,6 +35,19 @@ pub fn has_started(view: &View, source: &str, prefix: &Key) -> bool {
     view.kv(&mark_of(source, prefix)).is_some()
 }
 
+/// Returns whether the replication of any key prefix from a source has started.
+#[must_use]
+pub fn has_marks(view: &View, source: &str) -> bool {
+    view.kv_under(&mark_of(source, &Key::default())).next().is_some()
+}
+
+/// Returns whether a view has ACL objects or config entries of a kind that are not built in.
+#[must_use]
+pub fn has_own(view: &View, of: &ReplicatedKind) -> bool {
+    !matches!(of, ReplicatedKind::Keys(_))
+        && original::under(view, of, &Key::default()).iter().any(|it| !it.is_built_in())
+}
+
 /// Returns the command that starts the replication of a key prefix, unless it has started.
 #[must_use]
 pub fn start(source: &str, prefix: &Key, time: Timestamp) -> Command {

@@ -14,10 +14,11 @@ use rpc::limits;
 use server::operation;
 use server::replication::{self, Changes, DeletionCursor, Progress, ReplicatedKind, SourceChanges};
 use server::request::{Consistency, ErrorKind, ReadOptions, RequestError};
-use state::{Command, Outcome, View};
+use state::{Command, Outcome};
 use tokio::time::{Instant, sleep};
 
 use super::context::LeaderContext;
+use crate::replication::GLOBAL_DATA;
 
 /// Ratio of the pause after a refused first start to the duration of its comparison, which reads
 /// all keys of the source.
@@ -92,7 +93,7 @@ async fn run_replication(context: &LeaderContext, copy: &(ReplicatedKind, String
     loop {
         let began = Instant::now();
         let started = Box::pin(async {
-            check_own_objects(context, &copy.1).await?;
+            start_global_data(context, &copy.1).await?;
             start_keys(context, copy, &mut started_after).await
         })
         .await;
@@ -128,28 +129,59 @@ async fn run_replication(context: &LeaderContext, copy: &(ReplicatedKind, String
 }
 
 /// Fails if the first replication from a primary datacenter would destroy the only copy of an ACL
-/// object or config entry. The first task that passes records the identity of the source, so each
-/// of them checks all kinds.
-async fn check_own_objects(context: &LeaderContext, source: &str) -> Result<(), RequestError> {
+/// object or config entry.
+///
+/// The recorded identity of the source shows that it has started. The replication of keys records
+/// the identity too, so beside it, a mark like that of a prefix decides.
+async fn start_global_data(context: &LeaderContext, source: &str) -> Result<(), RequestError> {
     let replicator = context.local.replicator();
+    let prefix = Key::from(GLOBAL_DATA);
+    let (is_known, has_keys) = {
+        let view = context.raft.reader().load();
+        if !replicator.is_primary(source) || replication::has_started(&view, source, &prefix) {
+            return Ok(());
+        }
+        (view.data_id(source) != DataId::default(), replication::has_marks(&view, source))
+    };
+    let own =
+        if is_known && !has_keys { BTreeSet::new() } else { own_objects(context, source).await? };
+    if let Some(example) = own.first() {
+        replicator.paused.lock().insert(prefix);
+        let text = format!(
+            "replication has not started, because {} local ACL objects and config entries are \
+             missing or different in {source}, such as {example}: remove primary_datacenter to keep \
+             them, or discard them with `consul operator replication -accept-source={source}`",
+            own.len()
+        );
+        return Err(RequestError::new(ErrorKind::BadRequest, text));
+    }
+    replicator.paused.lock().remove(&prefix);
+    let copies_keys =
+        |(of, from): &(_, String)| matches!(of, ReplicatedKind::Keys(_)) && from == source;
+    if has_keys || replicator.all.iter().any(copies_keys) {
+        context.local.start_keys(source, &prefix).await.map_err(crate::proposal_error)?;
+    }
+    Ok(())
+}
+
+/// Returns the names of the ACL objects and config entries that a full synchronization would delete
+/// or replace; none if they are an older copy, such as one that Consul has made.
+async fn own_objects(
+    context: &LeaderContext,
+    source: &str,
+) -> Result<BTreeSet<String>, RequestError> {
     let mut own = BTreeSet::new();
-    for copy in replicator.all.iter().filter(|(_, from)| from == source) {
+    for copy in context.local.replicator().all.iter().filter(|(_, from)| from == source) {
         let mut position = Default::default();
-        loop {
-            {
-                let view = context.raft.reader().load();
-                if view.data_id(source) != DataId::default() {
-                    return Ok(());
-                }
-                if !may_have_own(&view, &copy.0) {
-                    break;
-                }
-            }
+        while replication::has_own(&context.raft.reader().load(), &copy.0) {
             let (_, mut changes) = fetch(context, copy, position, 0).await?;
-            replicator.seen_ids.lock().insert(source.to_owned(), changes.progress.data);
-            // An ACL object with an ID of the source is an older copy.
+            let view = context.raft.reader().load();
+            if changes.written.iter().any(|it| it.has_copy_in(&view)) {
+                return Ok(BTreeSet::new());
+            }
+            // The ACL objects that both still have are built in.
             changes.written.retain(|_| copy.0 == ReplicatedKind::ConfigEntries);
-            let found = replication::replaced(&context.raft.reader().load(), &copy.0, &changes);
+            let found = replication::replaced(&view, &copy.0, &changes);
             own.extend(found.iter().map(|key| format!("{} {key}", copy.0.name())));
             if changes.is_all {
                 break;
@@ -157,30 +189,7 @@ async fn check_own_objects(context: &LeaderContext, source: &str) -> Result<(), 
             position = (changes.progress, changes.next, changes.deletions);
         }
     }
-    let Some(example) = own.first() else { return Ok(()) };
-    let text = format!(
-        "replication has not started, because {} local ACL objects and config entries are missing \
-         or different in {source}, such as {example}: remove primary_datacenter to keep them, or \
-         discard them with `consul operator replication -accept-source={source}`",
-        own.len()
-    );
-    Err(RequestError::new(ErrorKind::BadRequest, text))
-}
-
-/// Returns whether a view has global data of a kind that is not built in.
-fn may_have_own(view: &View, of: &ReplicatedKind) -> bool {
-    let built_in = [model::MANAGEMENT_POLICY_ID, model::READ_ONLY_POLICY_ID];
-    match of {
-        ReplicatedKind::Policies => {
-            view.acl_policies().any(|it| !built_in.contains(&it.id.as_str()))
-        }
-        ReplicatedKind::Roles => view.acl_roles().next().is_some(),
-        ReplicatedKind::Tokens => {
-            view.acl_tokens().any(|it| !it.local && it.accessor_id != model::ANONYMOUS_ACCESSOR)
-        }
-        ReplicatedKind::ConfigEntries => view.config_entries().next().is_some(),
-        ReplicatedKind::Keys(_) => false,
-    }
+    Ok(own)
 }
 
 /// Starts the replication of a key prefix, unless that would destroy the only copy of a value.
