@@ -163,8 +163,9 @@ pub(crate) fn replacements(listener: &Json) -> impl DoubleEndedIterator<Item = J
 
 /// Headers in which a load balancer describes the original request. Envoy itself replaces
 /// `x-forwarded-proto`.
-const FORWARDING_HEADERS: [&str; 8] = [
+const FORWARDING_HEADERS: [&str; 9] = [
     "forwarded",
+    "x-envoy-external-address",
     "x-forwarded-for",
     "x-forwarded-host",
     "x-forwarded-port",

@@ -53,9 +53,9 @@ pub(super) fn widened(source: &Match, is_protected: bool) -> Option<RuleMatch> {
         if start.len() <= 1 && !is_protected {
             return None;
         }
-        // Expressions are ranked by their length, so a protected one keeps its own.
-        let repetitions = if is_protected { (path.len() - start.len()).div_ceil(2) } else { 1 };
-        valid.path.value = Some(format!("{start}{}", ".*".repeat(repetitions.max(1))));
+        // `.*` ranks like a prefix, but a protected expression must stay ahead of all prefixes.
+        let rest = if is_protected { "(?:.*)" } else { ".*" };
+        valid.path.value = Some(format!("{start}{rest}"));
     }
     let mut found = translate(&valid).ok().filter(|it| {
         it.path.value.starts_with('/') || it.path.comparison == PathComparison::Regex

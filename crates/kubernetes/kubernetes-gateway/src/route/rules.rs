@@ -2,12 +2,15 @@
 //! them, so that they do not reach a more general rule without its filters.
 
 use model::ConfigEntry;
-use model::entry::{EntryBody, HttpRoute, HttpRule, HttpService, RuleMatch, TcpService};
+use model::entry::{
+    EntryBody, ExternalCheck, HttpRoute, HttpRule, HttpService, RequestFilters, RuleMatch,
+    TcpService,
+};
 use model::protection::entry_refusal;
 
 use super::{filters, matches};
 use crate::api::reference::ObjectRef;
-use crate::api::route::{Match, Route, Rule};
+use crate::api::route::{Filter, Match, Route, Rule};
 use crate::api::{Kind, Parsed};
 use crate::backends::{Backend, Backends, References};
 use crate::problem::{Problem, Reason, unsupported_fields};
@@ -70,14 +73,14 @@ impl<'r, 'a> RuleBuilder<'r, 'a> {
         let sources = &self.route.spec.rules;
         let mut rules = Vec::new();
         for (position, source) in sources.iter().enumerate() {
-            let action = self.action(source);
-            let (matches, validity) = conditions(source, action.is_err());
-            let action = validity.and(action).unwrap_or_else(|problem| {
+            let is_protected = may_be_protected(source);
+            let (matches, validity) = conditions(source, is_protected);
+            let action = validity.and(self.action(source)).unwrap_or_else(|problem| {
                 let name = source.name.clone().unwrap_or_else(|| format!("rules[{position}]"));
                 // The API prescribes the first two words.
                 let message = format!("Dropped Rule {name}: {}", problem.message);
                 self.findings.invalid_rules.push(problem.reason.because(message));
-                failing_rule(self.kind)
+                failing_rule(self.kind, is_protected)
             });
             // A rule without conditions would match all requests.
             if !matches.is_empty() {
@@ -151,8 +154,17 @@ fn tcp_service(Backend { name, kind, port, protocol: _ }: Backend, weight: u32) 
     TcpService { name, kind, port, weight: weight.into(), ..TcpService::default() }
 }
 
-fn failing_rule(kind: Kind) -> HttpRule {
+/// Returns whether a rule has a filter that is not supported, and could be a check of its requests.
+fn may_be_protected(rule: &Rule) -> bool {
+    let mut all = rule.filters.iter().chain(rule.backend_refs.iter().flat_map(|it| &it.filters));
+    all.any(|Parsed(it)| matches!(it, Err(_) | Ok(Filter::ExtensionRef { .. })))
+}
+
+/// Returns a rule that fails its requests. A protected one also fails those that another rule gets.
+fn failing_rule(kind: Kind, is_protected: bool) -> HttpRule {
+    let ext_authz = is_protected.then_some(ExternalCheck { enabled: true });
     HttpRule {
+        filters: RequestFilters { ext_authz, ..RequestFilters::default() },
         services: vec![http_service(Backend::invalid(kind), 1)].into(),
         ..HttpRule::default()
     }
@@ -167,7 +179,8 @@ pub fn closed(entry: &ConfigEntry) -> Option<ConfigEntry> {
         EntryBody::HttpRoute(route) => {
             for rule in route.rules.iter_mut() {
                 let matches = std::mem::take(&mut rule.matches);
-                *rule = HttpRule { matches, ..failing_rule(Kind::HttpRoute) };
+                let is_protected = rule.filters.ext_authz.is_some();
+                *rule = HttpRule { matches, ..failing_rule(Kind::HttpRoute, is_protected) };
             }
         }
         EntryBody::TcpRoute(route) => {

@@ -106,7 +106,8 @@ fn an_invalid_expression_closes_only_the_requests_that_it_can_mean() {
     let token = "{type: ExtensionRef, extensionRef: {kind: RouteAuthFilter, name: jwt}}";
     let path = "{type: RegularExpression, value: '.*/(?!ok).*'}";
     let rules = world.rules(&format!("[{{matches: [{{path: {path}}}], filters: [{token}]}}]"));
-    assert_eq!(rules[0].matches[0].path.value, ".*".repeat(6));
+    assert_eq!(rules[0].matches[0].path.value, "(?:.*)");
+    assert!(rules[0].filters.ext_authz.is_some(), "other rules must not get its requests");
 }
 
 #[test]

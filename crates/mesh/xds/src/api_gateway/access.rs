@@ -71,20 +71,28 @@ fn required_tokens<'e>(listener: &'e ApiListener, rule: &'e HttpRule) -> Vec<&'e
     of_services.chain([own, token_of(listener.enforced.as_ref())]).flatten().collect()
 }
 
-/// Adds conditions that all requests of a route must meet.
-pub(super) fn require(route: &mut Json, conditions: impl IntoIterator<Item = Json>) {
-    let mut conditions = Vec::from_iter(conditions);
-    if conditions.is_empty() {
+/// Name of the access rule of a route that needs tokens for all its requests.
+const OWN_POLICY: &str = "jwt";
+
+/// Sets the conditions that the requests of a route must meet: its own, and those of other rules.
+pub(super) fn require(route: &mut Json, own: Option<Json>, mut inherited: Vec<Json>) {
+    let name = if own.is_some() { OWN_POLICY } else { "inherited" };
+    inherited.extend(own);
+    if inherited.is_empty() {
         return;
     }
-    let settings = &mut route["typed_per_filter_config"][CLAIMS_FILTER];
-    conditions
-        .extend(settings.pointer_mut("/rbac/rules/policies/jwt/permissions/0").map(Json::take));
     let policy =
-        with(json!({"principals": [{"any": true}]}), "permissions", vec![all_of(conditions)]);
+        with(json!({"principals": [{"any": true}]}), "permissions", vec![all_of(inherited)]);
     let rules = json!({"rbac": {"rules": {"action": "ALLOW"}}});
-    *settings = any("envoy.extensions.filters.http.rbac.v3.RBACPerRoute", rules);
-    settings["rbac"]["rules"]["policies"]["jwt"] = policy;
+    let mut settings = any("envoy.extensions.filters.http.rbac.v3.RBACPerRoute", rules);
+    settings["rbac"]["rules"]["policies"][name] = policy;
+    route["typed_per_filter_config"][CLAIMS_FILTER] = settings;
+}
+
+/// Returns the condition that a route has for all its requests.
+pub(crate) fn own_condition(route: &Json) -> Option<&Json> {
+    let policies = &route["typed_per_filter_config"][CLAIMS_FILTER]["rbac"]["rules"]["policies"];
+    policies[OWN_POLICY]["permissions"].get(0)
 }
 
 /// Returns why requests are refused: they would need a check that is not done.

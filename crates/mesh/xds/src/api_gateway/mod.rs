@@ -26,7 +26,7 @@ use model::entry::{
 };
 use model::{ConfigEntry, EntryKind, Json, is_default};
 
-pub(crate) use self::access::CLAIMS_FILTER;
+pub(crate) use self::access::{CLAIMS_FILTER, own_condition};
 use self::hosts::ListenerHosts;
 pub(crate) use self::teams::foreign_target;
 use self::virtual_hosts::HostTable;

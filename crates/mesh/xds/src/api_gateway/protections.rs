@@ -16,7 +16,7 @@ use model::entry::{
     QueryCondition, RuleMatch,
 };
 
-use super::access::{Access, require};
+use super::access::Access;
 use super::conditions::{conditions, in_any_spelling};
 use super::rules::Rule;
 use crate::envoy::{all_of, any_of, list};
@@ -27,6 +27,8 @@ use crate::{meter, routes};
 pub(super) struct Protection {
     matches: Vec<RuleMatch>,
     restriction: Restriction,
+    /// False if no token helps, because the rule refuses all requests.
+    has_tokens: bool,
     /// Condition of an access rule: the request is none of this rule's, or has its tokens.
     demand: Json,
 }
@@ -44,8 +46,14 @@ impl Protection {
         (access.restriction != Restriction::Open).then(|| {
             let others = json!({"not_rule": any_of(matches.iter().flat_map(requests).collect())});
             let tokens = access.permission().filter(|_| access.refused.is_none());
+            let has_tokens = tokens.is_some();
             let demand = any_of([others].into_iter().chain(tokens).collect());
-            Rc::new(Self { matches: matches.to_vec(), restriction: access.restriction, demand })
+            Rc::new(Self {
+                matches: matches.to_vec(),
+                restriction: access.restriction,
+                has_tokens,
+                demand,
+            })
         })
     }
 
@@ -106,35 +114,56 @@ fn requests(given: &RuleMatch) -> Vec<Json> {
     conditions(&given, "").into_iter().map(|it| of_condition(it.http)).collect()
 }
 
-/// The protections of some rules, by the text with which their paths start.
-#[derive(Default)]
-pub(super) struct Protections(BTreeMap<String, Vec<Rc<Protection>>>);
+/// The protections of a host's rules with their positions, by the text with which their paths start.
+pub(super) struct Protections<'r>(BTreeMap<&'r str, Vec<(usize, &'r Protection)>>);
 
-impl Protections {
-    /// Adds the protection of a rule, if it has one.
-    pub(super) fn add(&mut self, rule: &Rule) {
-        let Some(Origin { given, protection: Some(protection) }) = rule.origin.as_deref() else {
-            return;
-        };
-        let all = self.0.entry(start(&given.path).to_owned()).or_default();
-        if !all.last().is_some_and(|it| Rc::ptr_eq(it, protection)) {
-            all.push(Rc::clone(protection));
+impl<'r> Protections<'r> {
+    /// Returns `None` if all rules are open.
+    pub(super) fn new(rules: &'r [Rule]) -> Option<Self> {
+        let mut all = BTreeMap::<_, Vec<_>>::new();
+        for (position, rule) in rules.iter().enumerate() {
+            if let Some(Origin { given, protection: Some(protection) }) = rule.origin.as_deref() {
+                all.entry(start(&given.path)).or_default().push((position, &**protection));
+            }
         }
+        (!all.is_empty()).then_some(Self(all))
     }
 
-    /// Makes a rule that takes requests from the protected rules demand what they demand.
-    pub(super) fn extend_to(&self, Rule { rank: _, route, origin }: &mut Rule) {
-        let Some(origin) = origin.as_deref().filter(|_| !self.0.is_empty()) else { return };
-        let own = start(&origin.given.path);
-        let shorter = (0..=own.len()).filter_map(|end| self.0.get(own.get(..end)?));
-        let longer = self.0.range::<str, _>((Excluded(own), Unbounded));
-        let is_exact = origin.given.path.comparison == PathComparison::Exact && !own.is_empty();
-        let longer =
-            longer.take_while(|(it, _)| !is_exact && it.starts_with(own)).map(|(_, it)| it);
-        let mut seen = BTreeSet::from_iter(origin.protection.as_ref().map(Rc::as_ptr));
-        let all = shorter.chain(longer).flatten().filter(|it| seen.insert(Rc::as_ptr(it)));
-        require(route, all.filter(|it| it.covers(origin)).map(|it| meter::copy(&it.demand)));
+    /// Returns the protections whose paths can overlap with those of a match.
+    fn near(&self, given: &'r RuleMatch) -> impl Iterator<Item = (usize, &'r Protection)> {
+        let own = start(&given.path);
+        meter::compare(own.len());
+        let shorter = (0..=own.len()).filter_map(move |end| self.0.get(own.get(..end)?));
+        let is_exact = given.path.comparison == PathComparison::Exact && !own.is_empty();
+        let longer = self.0.range::<&str, _>((Excluded(own), Unbounded));
+        let longer = longer.take_while(move |(it, _)| !is_exact && it.starts_with(own));
+        shorter
+            .chain(longer.map(|(_, it)| it))
+            .inspect(|it| meter::compare(it.len()))
+            .flatten()
+            .copied()
     }
+}
+
+/// Returns for each rule of a host the demands of the rules from which it takes requests: the later
+/// rules of the host, and for an open rule also the rules with tokens of `wider` host names.
+pub(super) fn demands<'r>(
+    rules: &'r [Rule],
+    own: Option<&Protections<'r>>,
+    wider: &[&Protections<'r>],
+) -> Vec<Vec<Json>> {
+    let of_rule = |(position, rule): (usize, &'r Rule)| {
+        let Some(origin) = rule.origin.as_deref() else { return Vec::new() };
+        let later =
+            own.into_iter().flat_map(|it| it.near(&origin.given)).filter(|(at, _)| *at > position);
+        let wider = wider.iter().filter(|_| origin.protection.is_none());
+        let wider = wider.flat_map(|it| it.near(&origin.given)).filter(|(_, it)| it.has_tokens);
+        let mut seen = BTreeSet::from_iter(origin.protection.as_ref().map(Rc::as_ptr));
+        let all =
+            later.chain(wider).map(|(_, it)| it).filter(|it| seen.insert(std::ptr::from_ref(*it)));
+        all.filter(|it| it.covers(origin)).map(|it| meter::copy(&it.demand)).collect()
+    };
+    rules.iter().enumerate().map(of_rule).collect()
 }
 
 /// Returns a text with which all matching paths start.
@@ -188,9 +217,20 @@ fn is_inside_path(narrow: &PathCondition, wide: &PathCondition) -> bool {
         PathComparison::Prefix => has_prefix(&wide.value),
         PathComparison::Regex => match plain_prefix(&wide.value) {
             Some(prefix) => has_prefix(prefix),
+            None if narrow.comparison == PathComparison::Regex => {
+                continues(&narrow.value, &wide.value)
+            }
             None => is_exact && matches_whole(&wide.value, own),
         },
     }
+}
+
+/// Returns whether an expression replaces the final `.*` of another, as `/v[12]/public/.*` does in
+/// `/v[12]/.*`.
+fn continues(narrow: &str, wide: &str) -> bool {
+    let stem = wide.trim_end_matches('$').strip_suffix(".*").filter(|it| !it.ends_with('\\'));
+    let rest = stem.and_then(|it| narrow.strip_prefix(it));
+    rest.is_some_and(|it| !it.starts_with(['*', '?', '{']) && !it.contains('|'))
 }
 
 fn matches_whole(pattern: &str, path: &str) -> bool {
@@ -219,6 +259,8 @@ mod tests {
             (path("regex", "/api/.*"), path("prefix", "/api/public"), true),
             (path("regex", ".*/admin/.*"), path("exact", "/a/admin/help"), true),
             (path("regex", ".*/admin/.*"), path("exact", "/a/admins"), false),
+            (path("regex", "/v(1|2)/.*"), path("regex", "/v(1|2)/public/.*"), true),
+            (path("regex", "/v[12]/.*"), path("regex", "/v[12]/public|/other"), false),
             (segments.clone(), path("prefix", "/api/public"), true),
             (segments, path("prefix", "/api"), false),
             (post.clone(), path("prefix", "/shop"), false),

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::entry::precedence::Rank;
 use model::entry::{ApiGateway, ApiListener, HttpRoute, HttpRule};
 use model::{EntryKind, Json};
 
@@ -17,7 +16,7 @@ use crate::intentions::HTTP_FILTER;
 use crate::isolation::TOO_LARGE;
 use crate::limits::{GATEWAY_ROUTES_PART, HOST_BYTES, RESULTS_PART};
 use crate::snapshot::Snapshot;
-use crate::{gateway, jwt, meter};
+use crate::{jwt, meter};
 
 /// Rules that a route adds to the hosts of a listener.
 pub(super) struct Binding {
@@ -41,10 +40,7 @@ impl Binding {
 
     /// Refuses all requests for the hosts of a route.
     fn closed(hosts: BTreeSet<String>) -> Self {
-        Self::new(
-            hosts,
-            &[Rule { rank: Rank::FIRST, route: gateway::closed_route(), origin: None }],
-        )
+        Self::new(hosts, &[Rule::closed()])
     }
 
     fn bytes(&self) -> usize {

@@ -12,7 +12,7 @@ use super::conditions::{Condition, conditions, is_valid, other_spellings};
 use super::protections::{Origin, Protection};
 use super::{backends, cors};
 use crate::snapshot::Snapshot;
-use crate::{meter, routes};
+use crate::{gateway, meter, routes};
 
 /// A route of Envoy, with the rank of its rule.
 pub(super) struct Rule {
@@ -23,6 +23,11 @@ pub(super) struct Rule {
 }
 
 impl Rule {
+    /// Returns the rule that refuses all requests for its host.
+    pub(super) fn closed() -> Self {
+        Self { rank: Rank::FIRST, route: gateway::closed_route(), origin: None }
+    }
+
     /// Returns its memory, in bytes.
     pub(super) fn bytes(&self) -> usize {
         meter::size(&self.route) + self.origin.as_deref().map_or(0, Origin::bytes)
@@ -57,7 +62,7 @@ pub(super) fn envoy_routes(
                     if let Some(bound) = bound {
                         route["match"]["runtime_fraction"] = backends::fraction(*bound);
                     }
-                    require(&mut route, tokens.as_ref().map(meter::copy));
+                    require(&mut route, tokens.as_ref().map(meter::copy), Vec::new());
                     if let Some(settings) = &cors {
                         route["typed_per_filter_config"][cors::FILTER] = meter::copy(settings);
                     }

@@ -10,8 +10,9 @@ use model::Json;
 use model::entry::precedence::{self, Rank, Restriction};
 use model::entry::{HttpMatch, RuleMatch};
 
+use super::access::{own_condition, require};
 use super::hosts::{ANY_HOST, ReservedHosts};
-use super::protections::Protections;
+use super::protections::{self, Protections};
 use super::requests::Binding;
 use super::rules::Rule;
 use crate::envoy::with;
@@ -47,19 +48,11 @@ impl<'h> HostTable<'h> {
                 host.is_separate |= !binding.has_priority;
             }
         }
-        let mut protections = BTreeMap::new();
-        for (name, host) in &mut hosts {
+        for host in hosts.values_mut() {
             precedence::sort(&mut host.rules, |rule| rule.rank);
-            let outranked: &mut Protections = protections.entry(name.clone()).or_default();
-            for rule in host.rules.iter_mut().rev() {
-                outranked.extend_to(rule);
-                outranked.add(rule);
-            }
         }
-        for (name, host) in &mut hosts {
-            for wider in wider_hosts(name, &reserved).iter().filter_map(|it| protections.get(it)) {
-                host.rules.iter_mut().for_each(|rule| wider.extend_to(rule));
-            }
+        extend_protections(&mut hosts, &reserved);
+        for host in hosts.values_mut() {
             host.bytes = host.rules.iter().map(|it| meter::size(&it.route)).sum();
         }
         Self { hosts, reserved }
@@ -99,6 +92,41 @@ impl<'h> HostTable<'h> {
             with(json!({"name": "other listeners", "domains": misdirected}), "routes", vec![route])
         });
         self.hosts.into_iter().map(virtual_host).chain(others).collect()
+    }
+}
+
+/// Makes the rules that take requests from protected ones demand the same. A host for which that
+/// needs too much memory is closed.
+fn extend_protections(hosts: &mut BTreeMap<String, Host>, reserved: &ReservedHosts<'_>) {
+    let protected =
+        hosts.iter().filter_map(|(name, it)| Some((name, Protections::new(&it.rules)?)));
+    let protected = BTreeMap::from_iter(protected);
+    if protected.is_empty() {
+        return;
+    }
+    let all = Vec::from_iter(hosts.iter());
+    let results = meter::each(
+        &all,
+        RESULTS_PART,
+        |(name, _)| name.as_str(),
+        |(name, host)| {
+            let wider = wider_hosts(name, reserved);
+            let wider = Vec::from_iter(wider.iter().filter_map(|it| protected.get(it)));
+            protections::demands(&host.rules, protected.get(name), &wider)
+        },
+        |demands| demands.iter().map(|it| meter::sizes(it)).sum(),
+    );
+    for (host, demands) in hosts.values_mut().zip(results) {
+        let Some(demands) = demands else {
+            host.rules = vec![Rule::closed()];
+            continue;
+        };
+        for (Rule { route, .. }, demands) in host.rules.iter_mut().zip(demands) {
+            if !demands.is_empty() {
+                let own = own_condition(route).cloned();
+                require(route, own, demands);
+            }
+        }
     }
 }
 

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use model::Json;
 
 pub use self::search::Search;
-use crate::api_gateway::CLAIMS_FILTER;
+use crate::api_gateway::own_condition;
 use crate::envoy::{list, text};
 use crate::limits::GATEWAY_ROUTES_BYTES_MAX;
 use crate::meter;
@@ -52,10 +52,8 @@ fn is_one_part(host: &Json) -> bool {
 /// Gives some parts of a table another form than [`Form::Open`], with `cause` as the response.
 fn close(table: &mut Json, forms: &BTreeMap<String, Form>, cause: &str) {
     // Status 501 stands for a check that the gateway cannot make.
-    let is_protected = |it: &Json| {
-        !it["typed_per_filter_config"][CLAIMS_FILTER].is_null()
-            || it["direct_response"]["status"] == 501
-    };
+    let is_protected =
+        |it: &Json| own_condition(it).is_some() || it["direct_response"]["status"] == 501;
     let protected: HashSet<String> =
         pieces(table).filter(|(_, it)| is_protected(it)).map(|(name, _)| name.to_owned()).collect();
     let refusal = |condition: Json| {

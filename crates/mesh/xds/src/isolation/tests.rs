@@ -91,12 +91,19 @@ fn a_rejected_condition_closes_what_is_known_of_its_requests() {
         let (accepted, _) = settle(&mut Search::default(), &table(&[route("a", &given, "web")]));
         assert_eq!(routes(&accepted).first().map(|it| &it["match"]), expected.as_ref(), "{given}");
     }
-    let claims = ("typed_per_filter_config", json!({CLAIMS_FILTER: {}}));
-    for (field, value) in [claims, ("direct_response", json!({"status": 501}))] {
-        let mut protected = route("a", &expression("/(bad)"), "web");
-        protected[field] = value;
-        let (accepted, _) = settle(&mut Search::default(), &table(&[protected]));
-        assert_eq!(routes(&accepted)[0]["match"], everything());
+    let claims = |name: &str| {
+        let rules = json!({"policies": {name: {"permissions": [{"any": true}]}}});
+        json!({crate::api_gateway::CLAIMS_FILTER: {"rbac": {"rules": rules}}})
+    };
+    for (field, value, expected) in [
+        ("typed_per_filter_config", claims("jwt"), everything()),
+        ("direct_response", json!({"status": 501}), everything()),
+        ("typed_per_filter_config", claims("inherited"), json!({"prefix": "/shop/"})),
+    ] {
+        let mut given = route("a", &expression("/shop/(bad)"), "web");
+        given[field] = value;
+        let (accepted, _) = settle(&mut Search::default(), &table(&[given]));
+        assert_eq!(routes(&accepted)[0]["match"], expected);
     }
 }
 
