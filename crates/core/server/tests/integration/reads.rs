@@ -125,6 +125,7 @@ fn catalog_indexes_follow_the_content_of_each_result() {
     fixture
         .register(json!({"Node": "x", "Address": "9", "SkipNodeUpdate": true}))
         .expect("accepted");
+    fixture.put("other", "again");
     assert_eq!(indexes(&fixture), [6, 3, 5, 6, 6, 6]);
     let api = serde_json::from_value(json!({"Node": "x", "ServiceID": "api", "CheckID": "n1"}))
         .expect("a deregistration");
