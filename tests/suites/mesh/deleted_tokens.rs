@@ -10,6 +10,13 @@ use crate::{GRPC, TIMEOUT};
 const SETTINGS: &str = r#"-hcl=default_intention_policy = "allow"
     acl { enabled = true default_policy = "deny" tokens { initial_management = "root" default = "root" } }"#;
 
+fn until_bootstrapped(agent: &Agent) {
+    eventually("the management token exists", TIMEOUT, || {
+        let response = agent.request("GET", "/v1/acl/token/self", b"")?;
+        if response.status == 200 { Ok(()) } else { Err(response.text()) }
+    });
+}
+
 /// Creates a token for two services. Returns its accessor and its secret.
 fn create_token(agent: &Agent, services: [&str; 2]) -> [String; 2] {
     let identities = services.map(|name| json!({"ServiceName": name}));
@@ -25,11 +32,8 @@ fn a_deleted_token_denies_callers_and_a_token_that_a_restore_has_dropped_does_no
     const DROPPED: [&str; 2] = ["db", "queue"];
     let dir = tempfile::tempdir().expect("a temporary folder");
     let agent = Agent::server(&Program::ours(), &["-node=n1", GRPC, SETTINGS]);
+    until_bootstrapped(&agent);
     let address = agent.address();
-    eventually("the management token exists", TIMEOUT, || {
-        let response = agent.request("GET", "/v1/acl/token/self", b"")?;
-        if response.status == 200 { Ok(()) } else { Err(response.text()) }
-    });
     let [accessor, deleted] = create_token(&agent, DELETED);
     echo_at(address.port(5000));
     let upstreams = Vec::from_iter(DELETED.into_iter().chain(DROPPED).zip(9000..));
@@ -78,4 +82,32 @@ fn a_deleted_token_denies_callers_and_a_token_that_a_restore_has_dropped_does_no
     agent.put("/v1/acl/token", &again.to_string());
     drop([9000, 9001].map(open));
     assert!(!agent.output_of(&["troubleshoot", "proxy"]).contains("deleted"));
+}
+
+#[test]
+fn a_token_that_loses_its_permission_gets_a_finding() {
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let mut agent = Agent::server(&Program::ours(), &["-node=n1", GRPC, SETTINGS]);
+    until_bootstrapped(&agent);
+    let cases = [("api", 0, json!([])), ("db", 1, json!([{"ServiceName": "other"}]))];
+    let _sidecars = cases.each_ref().map(|(name, number, identities)| {
+        let [accessor, secret] = create_token(&agent, [name, "other"]);
+        register(&agent, name, 5000, 21000 + number, &[]);
+        let flags = ["-sidecar-for", name, "-token", &secret];
+        let envoy = RunningEnvoy::start_as(&agent, &flags, 19000 + number, dir.path());
+        eventually("the sidecar listens", TIMEOUT, || {
+            let address = agent.address().port(21000 + number);
+            std::net::TcpStream::connect(address).map_err(|_| envoy.log())
+        });
+        let change = json!({"AccessorID": accessor, "ServiceIdentities": identities});
+        agent.put(&format!("/v1/acl/token/{accessor}"), &change.to_string());
+        envoy
+    });
+    // This saves the wait for the next check of the tokens.
+    agent.restart();
+    until_bootstrapped(&agent);
+    eventually("both findings", TIMEOUT, || match agent.output_of(&["troubleshoot", "proxy"]) {
+        text if text.matches("lacks service:write for its service").count() == 2 => Ok(()),
+        text => Err(text),
+    });
 }

@@ -29,7 +29,7 @@ const byId = (a: Proxy, b: Proxy) => compare(a.ProxyID, b.ProxyID);
 const versionOf = (proxy: Proxy) => (proxy.EnvoyVersion ? `Envoy ${proxy.EnvoyVersion}` : "Unknown version");
 
 function State({ proxy }: { proxy: Proxy }) {
-  if (proxy.Finding) return <Chip status="critical">Token deleted</Chip>;
+  if (proxy.Finding) return <Chip status="critical">Token refused</Chip>;
   const count = proxy.Rejected.length;
   return <Chip status={count > 0 ? "critical" : "passing"}>{count > 0 ? `${count} rejected` : "Accepted"}</Chip>;
 }

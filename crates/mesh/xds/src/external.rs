@@ -23,6 +23,10 @@ use crate::snapshot::{Snapshot, Upstream};
 use crate::targets::{Render, TargetCluster, healthy};
 use crate::{filters, routes, transparent};
 
+/// Ports on which a proxy looks for the host names that it must not call. On other ports, the
+/// server may speak first, and looking would delay unrelated connections, such as all to MySQL.
+const WEB_PORTS: [i64; 4] = [80, 443, 8080, 8443];
+
 /// Returns the cluster for an address, in callers and gateways. No service can have this name.
 pub(crate) fn cluster_name(service: &str, address: &ExternalAddress) -> String {
     format!("destination~{}~{service}", address.label)
@@ -70,6 +74,9 @@ fn callees<'s>(snapshot: &'s Snapshot<'_>) -> Vec<Callee<'s>> {
             is_allowed,
         }
     }));
+    // Without a way out of the mesh, the default chain closes these connections.
+    let may_leave = transparent::may_leave_mesh(snapshot);
+    callees.retain(|it| it.is_allowed || may_leave);
     callees.sort_by_key(|it| !it.is_allowed);
     callees
 }
@@ -114,6 +121,13 @@ pub(crate) fn targets<'s>(snapshot: &'s Snapshot<'_>, render: Render) -> Vec<Par
     callees(snapshot).into_iter().map(part).collect()
 }
 
+/// Returns whether the proxy looks for an address in connections and requests.
+fn is_recognized(callee: Callee<'_>, address: &ExternalAddress) -> bool {
+    callee.is_allowed
+        || address.host.parse::<IpAddr>().is_ok()
+        || WEB_PORTS.contains(&address.port.into())
+}
+
 /// Returns the connections that lead to an address; `None` if only their requests show it.
 fn dialing(callee: Callee<'_>, address: &ExternalAddress) -> Option<Dialing> {
     let port = address.port.into();
@@ -132,7 +146,8 @@ fn hosts<'s>(callees: &[Callee<'s>]) -> BTreeMap<i64, Hosts<'s>> {
     let mut all = BTreeMap::<i64, Hosts<'s>>::new();
     let mut taken = BTreeSet::new();
     for &callee in callees {
-        for address in callee.addresses.iter().filter(|it| dialing(callee, it).is_none()) {
+        let recognized = callee.addresses.iter().filter(|it| is_recognized(callee, it));
+        for address in recognized.filter(|it| dialing(callee, it).is_none()) {
             let port = address.port.into();
             if taken.insert((&address.host, port)) {
                 all.entry(port).or_default().push((callee, address));
@@ -161,7 +176,11 @@ fn request_filters(
 /// Returns the chains of the listener for outgoing connections.
 pub(crate) fn chains<'s>(snapshot: &'s Snapshot<'_>) -> Vec<Part<'s, DialedChain>> {
     let of_address = move |callee: Callee<'_>, address: &ExternalAddress| {
-        let dialings = vec![dialing(callee, address)?];
+        // A denied caller must not reach an HTTP service with its own TLS either.
+        let with_tls = (!callee.is_allowed)
+            .then(|| Dialing::ServerName(address.host.clone(), address.port.into()));
+        let dialing = dialing(callee, address).or(with_tls);
+        let dialings = vec![dialing.filter(|_| is_recognized(callee, address))?];
         let name = cluster_name(callee.name, address);
         let statistics =
             format!("upstream.{}.default.default.{}", callee.name, snapshot.proxy.datacenter);
@@ -308,6 +327,32 @@ mod tests {
         let hosts = list(&routes["destinations~443"], "virtual_hosts").iter();
         assert_eq!(Vec::from_iter(hosts.map(|it| &it["name"])), ["shop.test", "*"]);
         assert!(routes.get("destination~192-0-2-2~shop").is_some());
+    }
+
+    #[test]
+    fn a_denied_host_name_is_closed_on_web_ports_and_delays_no_other_port() {
+        let listener = |protocol: &str, port: u16| {
+            let mut mesh = Mesh::new(ServiceKind::ConnectProxy, json!({"Mode": "transparent"}));
+            mesh.proxy.allows_by_default = false;
+            let mut entry = defaults("denied", protocol, &["denied.test"]);
+            entry["Destination"]["Port"] = port.into();
+            mesh.set(InputKey::ConfigEntries { kind: EntryKind::ServiceDefaults }, &json!([entry]));
+            mesh.set(InputKey::IntentionsFrom { service: "own".to_owned() }, &json!({"own": []}));
+            mesh.documents(Kind::Listener)["outbound_listener:127.0.0.1:15001"].take()
+        };
+        let values = json!({
+            "DestinationPortInput": "443", "TransportProtocolInput": "tls",
+            "ServerNameInput": "denied.test",
+        });
+        for protocol in ["tcp", "http"] {
+            let web = listener(protocol, 443);
+            let name = selected(&web["filter_chain_matcher"], &values).unwrap();
+            let chain = list(&web, "filter_chains").iter().find(|it| it["name"] == name).unwrap();
+            assert!(chain["filters"].is_null(), "{chain}");
+            let database = listener(protocol, 3306);
+            assert!(!database.to_string().contains("tls_inspector"), "{database}");
+            assert_eq!(database["filter_chains"], json!([]));
+        }
     }
 
     #[test]

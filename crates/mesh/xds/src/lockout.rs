@@ -29,7 +29,11 @@ impl Lockout {
         };
         for (name, version) in request.initial_resource_versions {
             let closed = match kind {
-                Kind::Listener if Version::note_in(&version).is_some() => {
+                // A listener from Consul has no note.
+                Kind::Listener
+                    if Version::note_in(&version).is_some()
+                        || name.starts_with(crate::listeners::PUBLIC) =>
+                {
                     response.removed_resources.push(name);
                     continue;
                 }

@@ -4,6 +4,9 @@
 //! An unknown token is not enough, because a lagging server or a restore also causes that. The
 //! leader must confirm a recorded deletion, at the start of the grace period and after its end.
 //! Such a token never keeps a stream open: Envoy's retries bring the proxy back.
+//!
+//! A proxy whose token has lost its permission only gets a finding, because a restore can cause
+//! that too, and no record tells the two apart.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -30,8 +33,9 @@ pub(crate) struct DeletedTokens(Mutex<HashMap<Token, Deleted>>);
 
 #[derive(Debug)]
 struct Deleted {
-    /// Times of the leader's first and latest confirmation.
-    first: Instant,
+    /// Time of the leader's first confirmation; `None` if the token only lacks a permission.
+    first: Option<Instant>,
+    /// Time of the latest refusal.
     latest: Instant,
     proxies: BTreeMap<String, DeletedProxy>,
 }
@@ -41,39 +45,56 @@ struct Deleted {
 pub(crate) struct DeletedProxy {
     pub service: String,
     pub version: String,
-    /// The grace period is over.
-    pub denies: bool,
+    pub state: State,
+}
+
+/// Effect of a refused token on its proxy.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum State {
+    /// The token exists, but may not represent the service.
+    Unauthorized,
+    InGracePeriod,
+    Denying,
 }
 
 impl DeletedProxy {
     /// Returns its state with the remedy.
     pub(crate) fn finding(&self) -> String {
-        let effect = if self.denies {
-            "it denies all callers".to_owned()
-        } else {
-            format!("it will deny all callers after {} seconds", DELETED_TOKEN_GRACE.as_secs())
+        let effect = match self.state {
+            State::Unauthorized => {
+                "lacks service:write for its service, so it gets no new intentions".to_owned()
+            }
+            State::InGracePeriod => {
+                let seconds = DELETED_TOKEN_GRACE.as_secs();
+                format!("was deleted, so it will deny all callers after {seconds} seconds")
+            }
+            State::Denying => "was deleted, so it denies all callers".to_owned(),
         };
-        format!(
-            "the ACL token of this proxy was deleted, so {effect}; restart it with a valid token"
-        )
+        format!("the ACL token of this proxy {effect}; restart it with a valid token")
     }
 }
 
 impl DeletedTokens {
-    /// Notes a confirmed deletion. Returns the state of the proxy, and logs a new one.
-    fn confirm(&self, token: &Token, node: &Node) -> DeletedProxy {
+    /// Notes a confirmed deletion, or else a missing permission. Returns the state of the proxy,
+    /// and logs a new one.
+    pub(crate) fn note(&self, token: &Token, node: &Node, is_deleted: bool) -> DeletedProxy {
         let now = Instant::now();
         let mut all = self.0.lock();
         all.retain(|_, it| it.latest.elapsed() < DELETED_TOKEN_MEMORY);
-        let new = || Deleted { first: now, latest: now, proxies: BTreeMap::new() };
+        let new = || Deleted { first: None, latest: now, proxies: BTreeMap::new() };
         let deleted = all.entry(token.clone()).or_insert_with(new);
         deleted.latest = now;
-        let denies = now - deleted.first >= DELETED_TOKEN_GRACE;
-        let proxy = DeletedProxy { service: node.cluster.clone(), version: version(node), denies };
+        deleted.first = is_deleted.then(|| deleted.first.unwrap_or(now));
+        let state = match deleted.first {
+            None => State::Unauthorized,
+            Some(first) if now - first < DELETED_TOKEN_GRACE => State::InGracePeriod,
+            Some(_) => State::Denying,
+        };
+        let proxy = DeletedProxy { service: node.cluster.clone(), version: version(node), state };
         let proxies = &mut deleted.proxies;
         if proxies.len() < DELETED_TOKEN_PROXIES_MAX || proxies.contains_key(&node.id) {
             let earlier = proxies.insert(node.id.clone(), proxy.clone());
-            if earlier.is_none_or(|it| it.denies != denies) {
+            if earlier.is_none_or(|it| it.state != state) {
                 tracing::error!(target: "agent::xds", proxy = node.id, "{}", proxy.finding());
             }
         }
@@ -99,21 +120,25 @@ pub(crate) async fn is_confirmed(shared: &XdsContext, token: &Token) -> bool {
     matches!(timeout(CUT_OFF_TIMEOUT, request).await, Ok(Ok(true)))
 }
 
-/// Serves a stream for whose token [`is_confirmed`] has just returned true. It always fails.
+/// Serves a stream whose token may write no service, or for whose token [`is_confirmed`] has just
+/// returned true. It fails with the finding, if it has one.
 pub(crate) async fn serve(
     shared: &XdsContext,
     token: &Token,
+    is_deleted: bool,
     account: &Account,
     mut requests: Requests,
     responses: &mut Responses,
 ) -> Result<(), Status> {
     let deadline = Instant::now() + LOCKOUT_STREAM_TIME;
     let mut next = async || timeout_at(deadline, requests.next()).await.unwrap_or(Ok(None));
-    let Some(mut first) = next().await? else {
-        return Err(Status::new(Code::PermissionDenied, "the ACL token was deleted"));
-    };
-    let proxy = shared.proxies.deleted.confirm(token, &essentials(first.node.take())?);
-    let mut request = proxy.denies.then_some(first);
+    let Some(mut first) = next().await? else { return Ok(()) };
+    // A proxy without a configuration admits nobody.
+    if !is_deleted && first.initial_resource_versions.is_empty() {
+        return Ok(());
+    }
+    let proxy = shared.proxies.deleted.note(token, &essentials(first.node.take())?, is_deleted);
+    let mut request = (proxy.state == State::Denying).then_some(first);
     let mut lockout = Lockout::default();
     // Envoy sends one request for each kind of resource without waiting for responses.
     while let Some(current) = request.filter(|_| Instant::now() < deadline) {
@@ -135,19 +160,23 @@ mod tests {
     async fn each_deletion_has_a_whole_grace_period() {
         let (tokens, token) = (DeletedTokens::default(), Token::new("secret"));
         let node = Node { id: "api-proxy".to_owned(), ..Node::default() };
-        let denies = || tokens.confirm(&token, &node).denies;
+        let denies = || tokens.note(&token, &node, true).state == State::Denying;
         for _ in 0..2 {
             assert!(!denies());
             advance(DELETED_TOKEN_GRACE / 2).await;
             assert!(!denies());
             advance(DELETED_TOKEN_GRACE / 2).await;
-            assert!(!tokens.proxies()[0].1.denies, "it needs another confirmation");
+            let state = tokens.proxies()[0].1.state;
+            assert_eq!(state, State::InGracePeriod, "it needs another confirmation");
             assert!(denies());
             tokens.forget(&token);
         }
         assert!(!denies());
         advance(DELETED_TOKEN_MEMORY).await;
         assert_eq!(tokens.proxies(), []);
+        assert!(!denies());
+        advance(DELETED_TOKEN_GRACE).await;
+        assert_eq!(tokens.note(&token, &node, false).state, State::Unauthorized);
         assert!(!denies());
     }
 }

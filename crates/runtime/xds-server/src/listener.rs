@@ -1,6 +1,6 @@
 //! Connections of proxies. Until a stream shows a valid token, its connection has small limits, and
-//! no request is read. Only a token whose deletion the leader confirms gets a short stream within
-//! these limits.
+//! no request is read. A token that was deleted or has lost its permissions gets a short stream
+//! within these limits.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, TcpListener as StdListener};
@@ -293,7 +293,12 @@ async fn serve_connection(
 /// Token of a call that is served.
 enum Credential {
     Valid(Token),
-    Deleted(Token),
+    /// A token that was deleted, or that may write no service, with the usual refusal.
+    Refused {
+        token: Token,
+        is_deleted: bool,
+        status: Status,
+    },
 }
 
 /// Checks a call by its path and token.
@@ -311,12 +316,21 @@ async fn authenticate(shared: &XdsContext, path: &str, token: Token) -> Result<C
         Err(error) => {
             let is_deleted = error.reason == ErrorReason::UnknownToken
                 && deleted::is_confirmed(shared, &token).await;
-            return if is_deleted { Ok(Credential::Deleted(token)) } else { Err(refusal(error)) };
+            let status = refusal(error);
+            return if is_deleted {
+                Ok(Credential::Refused { token, is_deleted, status })
+            } else {
+                Err(status)
+            };
         }
     };
-    shared.proxies.deleted.forget(&token);
     if !caller.allows_some(Resource::Service, Level::Write) {
-        return Err(refusal(caller.lacks(Resource::Service, "", Level::Write)));
+        let status = refusal(caller.lacks(Resource::Service, "", Level::Write));
+        return if token.secret().is_empty() {
+            Err(status)
+        } else {
+            Ok(Credential::Refused { token, is_deleted: false, status })
+        };
     }
     Ok(Credential::Valid(token))
 }
@@ -345,13 +359,20 @@ fn serve_stream(
     async move {
         let token = match authenticated.await {
             Ok(Credential::Valid(token)) => Ok(token),
-            Ok(Credential::Deleted(token)) => {
+            Ok(Credential::Refused { token, is_deleted, status }) => {
+                tracing::info!(target: "agent::xds", cause = status.message(), "refused the stream of a proxy");
                 let account = port.shared.acl_resolver.account(&token, source);
                 let requests = Requests::new(inbox, &account);
                 let mut responses = grpc::accept(respond)?;
-                let served =
-                    deleted::serve(&port.shared, &token, &account, requests, &mut responses);
-                let status = Box::pin(served).await.err()?;
+                let served = deleted::serve(
+                    &port.shared,
+                    &token,
+                    is_deleted,
+                    &account,
+                    requests,
+                    &mut responses,
+                );
+                let status = Box::pin(served).await.err().unwrap_or(status);
                 responses.end(&status);
                 return None;
             }

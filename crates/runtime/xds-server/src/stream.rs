@@ -181,14 +181,23 @@ async fn run(
         FLAGS.map(|key| node.metadata.as_mut().is_some_and(|it| it.fields.remove(key).is_some()));
     let mut session =
         CountedSession { state: Session::default(), memory: account.open(Class::Stream) };
+    let is_configured = !first.initial_resource_versions.is_empty();
     session.handle(first, &node.id)?;
-    let mut registration = Registration::new(shared, &token, &account, &node).await?;
+    let own_token = token.clone();
+    let note_refusal = |status: &Status| {
+        if is_configured && status.code() == Code::PermissionDenied {
+            shared.proxies.deleted.note(&own_token, &node, false);
+        }
+    };
+    let mut registration =
+        Registration::new(shared, &token, &account, &node).await.inspect_err(note_refusal)?;
     let proxy = registration.first().await?;
     session.state.may_lack_listeners = proxy.service.is_gateway();
     let mut stream = Stream::new(Arc::clone(shared), token, account, proxy, session)?;
     stream.has_exclusive_ports = has_exclusive_ports;
     stream.has_long_drain = has_long_drain;
-    stream.authorize().await?;
+    stream.authorize().await.inspect_err(note_refusal)?;
+    shared.proxies.deleted.forget(&stream.token);
     let (connected, mut views) =
         Connected::new(&shared.proxies, &node.id, &stream.proxy.identity(), version(&node));
     tracing::info!(target: "agent::xds", proxy = node.id, version = version(&node), "a proxy connected");
