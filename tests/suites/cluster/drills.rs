@@ -169,6 +169,6 @@ fn fencing_tokens_grow_in_each_restore_into_empty_servers() {
         server.kill();
         server = restored(&snapshot, &["-node=n1"]);
         let next = fencing_token(&server);
-        assert!(next > highest && next < 1 << 53, "{next} after {highest}");
+        assert!(next > highest && next < 10_u64.pow(14), "{next} after {highest}");
     }
 }

@@ -119,11 +119,15 @@ fn replace(
 
 /// Returns the lowest index after a restore, which exceeds all fencing tokens of lost servers.
 ///
-/// Only the clock is left of these servers. No cluster writes a million times per second, so its
-/// index never passes the microseconds since 1970. These also fit into a number of JavaScript. A
-/// cluster that has written the snapshot, and has never skipped an index, knows all tokens.
+/// Only the clock is left of these servers. No cluster sustains 100,000 writes per second, so its
+/// index never passes that many ticks since 2025. Until 2056, they have at most 14 digits, which
+/// Lua still prints without an exponent. A cluster that has written the snapshot, and has never
+/// skipped an index, knows all tokens.
 fn index_min(live: &Tables, snapshot: &Tables, plan: &RestorePlan) -> u64 {
-    if live.restored.offset == 0 && live.has_written(snapshot) { 0 } else { plan.time.0 / 1000 }
+    const START_NANOS: u64 = 1_735_689_600_000_000_000;
+    const TICK_NANOS: u64 = 10_000;
+    let ticks = plan.time.0.saturating_sub(START_NANOS) / TICK_NANOS;
+    if live.restored.offset == 0 && live.has_written(snapshot) { 0 } else { ticks }
 }
 
 /// Adjusts a snapshot that replaces the state `live` at `index`. Returns the grants that were revoked
