@@ -262,6 +262,33 @@ impl Authorizer {
         names.filter(|name| name.starts_with(prefix) && self.allows(resource, name, level)).min()
     }
 
+    /// Returns whether these rules take away something that `old` allows. A new `deny` always
+    /// counts, because it also overrides the other policies of a token.
+    #[must_use]
+    pub fn narrows(&self, old: &Self) -> bool {
+        let none = Names::default();
+        Resource::ALL.into_iter().any(|resource| {
+            let is_narrower = |rules: [Option<GrantedAccess>; 2]| match rules
+                .map(|rule| rule.map(|it| it.access))
+            {
+                [Some(Access::Deny), _] | [None, None] => false,
+                [_, Some(Access::Deny)] | [Some(_), None] => true,
+                [None, Some(new)] => old.default_allows(resource) && new != Access::Write,
+                [Some(old), Some(new)] => old.stronger(new) != new,
+            };
+            if resource.is_unnamed() {
+                return is_narrower([old, self].map(|it| it.whole(resource).map(|it| it.1)));
+            }
+            // Decisions can only differ at a name or a prefix that one of the rules mentions.
+            let both = [old, self].map(|it| it.named.get(&resource).unwrap_or(&none));
+            let mut exact = both.iter().flat_map(|it| it.exact.keys());
+            let mut prefixes = both.iter().flat_map(|it| it.prefixes.keys());
+            exact.any(|name| is_narrower(both.map(|it| it.find(name).map(|it| it.2))))
+                || prefixes
+                    .any(|name| is_narrower(both.map(|it| it.find_prefix(name).map(|it| it.2))))
+        })
+    }
+
     /// Returns the decision for a request and the rule behind it.
     #[must_use]
     pub fn explain(&self, resource: Resource, name: &str, level: Level) -> Decision {

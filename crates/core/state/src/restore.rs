@@ -71,6 +71,9 @@ pub struct RestorePlan {
     pub is_from_own_servers: bool,
     /// Time on the leader's clock.
     pub time: Timestamp,
+    /// IDs of the policies that were narrowed after the snapshot. The state cannot parse rules.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub narrowed_policies: Vec<String>,
 }
 
 /// Chunks of a restore in progress.

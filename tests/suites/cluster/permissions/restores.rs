@@ -42,6 +42,29 @@ fn delete(agent: &Guarded, secret: &str) {
     remove(agent, &format!("acl/token/{}", text(&own(agent, secret).json(), "AccessorID")));
 }
 
+fn source(name: &str, action: &str) -> Value {
+    json!({"Name": name, "Action": action})
+}
+
+fn write_intentions(agent: &Guarded, name: &str, sources: &[Value]) {
+    let entry = json!({"Kind": "service-intentions", "Name": name, "Sources": sources});
+    agent.manage("PUT", "config", &entry);
+}
+
+/// Returns the source, the destination and the action of each intention.
+fn intentions(agent: &Guarded) -> Vec<String> {
+    let all = agent.get("connect/intentions");
+    let row = |it: &Value| {
+        let fields = ["SourceName", "DestinationName", "Action"];
+        fields
+            .map(|field| it[field].as_str().filter(|it| !it.is_empty()).unwrap_or("http"))
+            .join(" ")
+    };
+    let mut rows = Vec::from_iter(all.as_array().expect("a list").iter().map(row));
+    rows.sort();
+    rows
+}
+
 #[test]
 fn deleted_tokens_stay_deleted_until_they_are_revived() {
     let agent = Guarded::start();
@@ -143,30 +166,15 @@ fn a_demoted_token_stays_demoted_and_a_replaced_policy_keeps_its_denial() {
         let read = |key| agent.call("GET", key, &text(token, "SecretID"), &Value::Null).status;
         assert_eq!(["kv/a", "kv/secret"].map(read), [200, 403], "{}", token["Policies"]);
     }
-    assert_eq!(listed, "token token policy policy");
+    assert_eq!(listed, "token token policy policy policy");
     assert_eq!(agent.get("acl/policy/name/replaced")["Rules"], limits);
 }
 
 #[test]
 fn revoked_intentions_stay_revoked() {
     let agent = Guarded::start();
-    let source = |name: &str, action: &str| json!({"Name": name, "Action": action});
-    let write = |name: &str, sources: &[Value]| {
-        agent.manage(
-            "PUT",
-            "config",
-            &json!({"Kind": "service-intentions", "Name": name, "Sources": sources}),
-        );
-    };
-    let actions = || {
-        let all = agent.get("connect/intentions");
-        let row = |it: &Value| {
-            ["SourceName", "DestinationName", "Action"].map(|field| text(it, field)).join(" ")
-        };
-        let mut rows = Vec::from_iter(all.as_array().expect("a list").iter().map(row));
-        rows.sort();
-        rows
-    };
+    let write = |name: &str, sources: &[Value]| write_intentions(&agent, name, sources);
+    let actions = || intentions(&agent);
     let allowed = ["kept", "exact", "omitted", "denied"].map(|name| source(name, "allow"));
     write("db", &[&allowed[..], &[source("evil", "deny")]].concat());
     write("cache", &[source("web", "allow")]);
@@ -183,6 +191,112 @@ fn revoked_intentions_stay_revoked() {
     assert_eq!(listed, ["intention"; 5].join(" "));
     restore(&agent, "&revive", &snapshot);
     assert_eq!(actions(), before);
+}
+
+#[test]
+fn later_denials_survive_until_they_are_revived() {
+    let agent = Guarded::start();
+    let defaults = json!({"Kind": "service-defaults", "Name": "api", "Protocol": "http"});
+    agent.manage("PUT", "config", &defaults);
+    let trial = |name: &str| json!({"Name": name, "Action": "deny", "DryRun": true});
+    write_intentions(&agent, "db", &[source("*", "allow"), trial("tried")]);
+    let (snapshot, before) = (save(&agent), intentions(&agent));
+    let [evil, tried] = ["evil", "tried"].map(|name| source(name, "deny"));
+    let sources = [source("*", "allow"), source("new", "allow"), trial("dry"), evil, tried];
+    write_intentions(&agent, "db", &sources);
+    let rules = json!([{"Action": "deny", "HTTP": {"PathPrefix": "/admin"}}]);
+    let sources = [json!({"Name": "web", "Permissions": rules}), source("new", "allow")];
+    write_intentions(&agent, "api", &sources);
+
+    for _ in 0..2 {
+        let listed = restore(&agent, "", &snapshot);
+        assert_eq!(
+            intentions(&agent),
+            ["* db allow", "evil db deny", "tried db deny", "web api http"]
+        );
+        assert!(!agent.get("config/service-intentions/db").to_string().contains("DryRun"));
+        assert_eq!(listed, ["intention"; 3].join(" "));
+    }
+    let with_denials = save(&agent);
+    assert_eq!(restore(&agent, "&revive", &snapshot), ["intention"; 3].join(" "));
+    assert_eq!(intentions(&agent), before);
+
+    // Denials that only a restore has brought back are no later edits.
+    let without = save(&agent);
+    restore(&agent, "", &with_denials);
+    assert_eq!(restore(&agent, "", &without), "");
+    assert_eq!(intentions(&agent), before);
+}
+
+#[test]
+fn denials_do_not_pass_to_the_snapshot_of_another_cluster() {
+    let (agent, other) = (Guarded::start(), Guarded::start());
+    let foreign = save(&other);
+    write_intentions(&agent, "db", &[source("ours", "deny")]);
+    let backup = save(&agent);
+    assert_eq!(restore(&agent, "", &foreign), "");
+    assert_eq!(intentions(&agent), [""; 0]);
+    write_intentions(&agent, "db", &[source("theirs", "deny")]);
+    assert_eq!(restore(&agent, "", &backup), "");
+    assert_eq!(intentions(&agent), ["ours db deny"]);
+}
+
+#[test]
+fn narrowed_policies_stay_until_they_are_revived_and_widened_ones_go_back() {
+    let agent = Guarded::start();
+    let rule = |head: &str, access: &str| format!("{head} {{ policy = {access:?} }}\n");
+    let (all, one) = (r#"key_prefix """#, r#"key "a""#);
+    let intends = r#"service "a" { policy = "read" intentions = "write" }"#;
+    // The rules in the snapshot, the later rules, and whether these stay.
+    let cases = [
+        (rule(all, "write"), rule(all, "read"), true),
+        (rule(all, "read"), rule(r#"key_prefix "a""#, "read"), true),
+        (rule(r#"key_prefix "a""#, "read"), rule(one, "read"), true),
+        (rule(all, "write"), rule(all, "write") + &rule(one, "read"), true),
+        (rule(one, "deny"), rule(all, "deny"), true),
+        (intends.to_owned(), rule(r#"service "a""#, "write"), true),
+        (
+            r#"operator = "write""#.to_owned(),
+            r#"operator = "write" mesh = "read""#.to_owned(),
+            true,
+        ),
+        (rule(all, "read"), rule(all, "write"), false),
+        (rule(one, "read"), rule(all, "read") + r#"acl = "read""#, false),
+        (rule(all, "read") + &rule(one, "deny"), rule(all, "read"), false),
+        (rule(all, "read"), READ_KEYS.to_owned(), false),
+    ];
+    let tokens = Vec::from_iter(cases.iter().map(|(old, ..)| agent.token(old)));
+    let path = |token: &str| {
+        format!("acl/policy/{}", text(&own(&agent, token).json()["Policies"][0], "ID"))
+    };
+    let edit = |token: &str, field: &str, value: Value| {
+        let name = text(&agent.get(&path(token)), "Name");
+        let mut policy = json!({"Name": name, "Rules": READ_KEYS});
+        policy[field] = value;
+        agent.manage("PUT", &path(token), &policy);
+    };
+    let rules = || Vec::from_iter(tokens.iter().map(|it| text(&agent.get(&path(it)), "Rules")));
+    let moved = agent.token(READ_KEYS);
+    let (snapshot, before) = (save(&agent), rules());
+    for (token, (_, new, _)) in tokens.iter().zip(&cases) {
+        edit(token, "Rules", json!(new));
+    }
+    edit(&moved, "Datacenters", json!(["elsewhere"]));
+    let (newer, edited) = (save(&agent), rules());
+    let writes = || agent.call("PUT", "kv/a", &tokens[0], &json!(1)).status;
+
+    let expected = cases.map(|(old, new, stays)| if stays { new } else { old });
+    for _ in 0..2 {
+        let listed = restore(&agent, "", &snapshot);
+        assert_eq!(rules(), expected);
+        assert_eq!(agent.get(&path(&moved))["Datacenters"], json!(["elsewhere"]));
+        assert_eq!((listed, writes()), (["policy"; 8].join(" "), 403));
+    }
+    assert_eq!(restore(&agent, "&revive", &snapshot), ["policy"; 8].join(" "));
+    assert_eq!((rules(), writes()), (before, 200));
+    // The older rules that a restore has brought back are no later edits.
+    assert_eq!(restore(&agent, "", &newer), "");
+    assert_eq!(rules(), edited);
 }
 
 #[test]

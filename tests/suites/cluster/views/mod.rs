@@ -244,7 +244,7 @@ fn followed_results_obey_a_narrowed_policy_a_restore_and_a_revocation() {
     expect(&[2]);
     datacenter.write(&[3], 0);
     expect(&[2, 3]);
-    datacenter.manage("PUT", "snapshot", &snapshot);
+    datacenter.manage("PUT", "snapshot?revive", &snapshot);
     expect(&[1, 2]);
 
     let index = follow(&datacenter, &client, HEALTH, READER).index();

@@ -70,7 +70,7 @@ fn a_stream_gets_exactly_the_changed_rows() {
     // Other permissions have another feed, which does not know the version of the stream.
     datacenter.put(&datacenter.policy, &policy(&[0, 1]));
     expect(1);
-    datacenter.manage("PUT", "snapshot", &snapshot);
+    datacenter.manage("PUT", "snapshot?revive", &snapshot);
     expect(3);
     let removal = |row| json!({"Node": {"Verb": "delete", "Node": {"Node": format!("row-{row}")}}});
     datacenter.put("txn", &(0..9).map(removal).collect());

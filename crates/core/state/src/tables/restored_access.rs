@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::restore::{ReportedObject, rules_grant};
 use model::{
     ANONYMOUS_ACCESSOR, AclLink, AclPolicy, AclRole, AclToken, ConfigEntry, EntryKind,
-    IntentionSource, NodeIdentity, ServiceIdentity, TemplatedPolicy,
+    IntentionAction, IntentionSource, NodeIdentity, ServiceIdentity, TemplatedPolicy,
 };
 
 use super::grants::{Grant, narrows, source_key};
@@ -14,7 +14,7 @@ use super::{Draft, Tables};
 use crate::key::{Bytes, key};
 use crate::restore::RestorePlan;
 
-/// Grant of a snapshot that was revoked afterwards.
+/// Grant of a snapshot that was revoked afterwards, or a later restriction.
 struct Revoked<'a> {
     grant: Grant<'a>,
     /// Current version, if the grant was only narrowed or turned into a denial.
@@ -66,6 +66,15 @@ fn links(grant: Grant<'_>) -> BTreeSet<Link<'_>> {
         .collect()
 }
 
+/// Returns whether `new` may deny calls that `old` left to a wildcard or to the default.
+fn adds_denial(old: Option<&IntentionSource>, new: &IntentionSource) -> bool {
+    let was_open = |old: &IntentionSource| {
+        let has_other_rules = !old.permissions.is_empty() && old.permissions != new.permissions;
+        !narrows(old, new) && (old.dry_run || has_other_rules)
+    };
+    new.action != IntentionAction::Allow && !new.dry_run && old.is_none_or(was_open)
+}
+
 impl Tables {
     /// Returns whether `snapshot` is an earlier version of this data. The anonymous token identifies
     /// data without an ID, such as that of Consul before a migration.
@@ -83,17 +92,12 @@ impl Tables {
         // Without a complete record, each grant that is gone counts as revoked.
         let is_incomplete =
             snapshot.index < self.revocations_forgotten() && self.has_origin_of(snapshot);
-        let sources = self.intention_entries().flat_map(|entry| {
-            entry
-                .sources()
-                .iter()
-                .map(|it| ((key([&entry.name]), source_key(it)), Grant::Intention(entry, it)))
-        });
-        let sources = BTreeMap::from_iter(sources);
+        let sources = self.sources_by_pair();
         let revoked = snapshot.grants().filter_map(|grant| {
             let current = match grant {
                 Grant::Intention(entry, it) => {
-                    sources.get(&(key([&entry.name]), source_key(it))).copied()
+                    let found = sources.get(&(key([&entry.name]), source_key(it)));
+                    found.map(|(entry, it)| Grant::Intention(entry, it))
                 }
                 _ => self.current_version(grant),
             };
@@ -110,6 +114,37 @@ impl Tables {
             is_revoked.then_some(Revoked { grant, current })
         });
         revoked.collect()
+    }
+
+    /// Returns the policies and intentions with which this state has restricted access after
+    /// `snapshot`, without revoking one of its grants.
+    fn restrictions_since<'a>(&'a self, snapshot: &Self, plan: &RestorePlan) -> Vec<Revoked<'a>> {
+        // After the restore of another cluster's snapshot, the restrictions are that cluster's.
+        let datacenter = snapshot.nodes.iter().map(|it| &it.datacenter).find(|it| !it.is_empty());
+        let ids = datacenter.and_then(|it| self.data_ids.get(it).zip(snapshot.data_ids.get(it)));
+        if !self.has_origin_of(snapshot) || ids.is_some_and(|(own, saved)| own != saved) {
+            return Vec::new();
+        }
+        let policies = plan.narrowed_policies.iter();
+        let policies = policies.filter_map(|id| self.acl.policies.get(&key([id])));
+        let saved = snapshot.sources_by_pair();
+        let intentions = self.sources_by_pair().into_iter().filter(|(pair, (entry, new))| {
+            // An entry that an earlier restore has brought back has its old index.
+            entry.modify_index > snapshot.index
+                && adds_denial(saved.get(pair).map(|(_, old)| *old), new)
+        });
+        (policies.map(|it| Grant::Policy(it)))
+            .chain(intentions.map(|(_, (entry, it))| Grant::Intention(entry, it)))
+            .map(|grant| Revoked { grant, current: Some(grant) })
+            .collect()
+    }
+
+    /// Returns all intentions by their destination and source.
+    fn sources_by_pair(&self) -> BTreeMap<(Bytes, Bytes), (&ConfigEntry, &IntentionSource)> {
+        let sources = self.intention_entries().flat_map(|entry| {
+            entry.sources().iter().map(|it| ((key([&entry.name]), source_key(it)), (&**entry, it)))
+        });
+        sources.collect()
     }
 
     /// Returns the object of this state with the identity of an ACL object or a peering.
@@ -165,11 +200,13 @@ impl Draft {
         plan: &RestorePlan,
     ) -> Vec<ReportedObject> {
         let snapshot = self.tables.clone();
-        let revoked = live.revoked_in(&snapshot);
+        let mut revoked = live.revoked_in(&snapshot);
         self.keep_revocations(live);
         if plan.revives {
             revoked.iter().for_each(|it| self.regrant(it.grant));
-        } else {
+        }
+        revoked.extend(live.restrictions_since(&snapshot, plan));
+        if !plan.revives {
             self.revoke_again(index, live, &revoked);
             self.keep_denials(index, live, &snapshot);
         }
@@ -192,6 +229,7 @@ impl Draft {
             match (*grant, *current) {
                 (_, Some(Grant::Token(new))) => self.keep_token(index, live, new, Linked::Missing),
                 (_, Some(Grant::Role(new))) => self.keep_role(index, live, new, Linked::Missing),
+                (_, Some(Grant::Policy(new))) => self.keep_policy(index, new),
                 (Grant::Token(it), _) => self.withhold_token(index, live, it),
                 (Grant::Role(it), _) => self.delete_role(index, &it.id),
                 (Grant::Policy(it), _) => self.delete_policy(index, &it.id),
@@ -209,13 +247,18 @@ impl Draft {
             }
         }
         let kind = EntryKind::ServiceIntentions;
-        for (name, changes) in entries {
-            let Some(old) = self.tables.config_entry(kind, name).cloned() else { continue };
-            let sources = old.sources().iter();
+        for (name, mut changes) in entries {
+            let old = self.tables.config_entry(kind, name).cloned();
+            let Some(base) = old.as_ref().or_else(|| live.config_entry(kind, name)) else {
+                continue;
+            };
+            let sources = old.iter().flat_map(|it| it.sources());
             let sources =
-                sources.filter_map(|it| changes.get(&source_key(it)).map_or(Some(it), |new| *new));
-            let mut entry = ConfigEntry::clone(&old);
-            entry.set_sources(sources.cloned().collect());
+                sources.filter_map(|it| changes.remove(&source_key(it)).unwrap_or(Some(it)));
+            let mut sources = Vec::from_iter(sources.cloned());
+            sources.extend(changes.into_values().flatten().cloned());
+            let mut entry = ConfigEntry::clone(base);
+            entry.set_sources(sources);
             if entry.sources().is_empty() {
                 self.delete_config_entry(index, kind, name, None);
             } else {
@@ -255,13 +298,16 @@ impl Draft {
 
     fn keep_policies(&mut self, index: u64, live: &Tables, links: &[AclLink], linked: Linked) {
         for policy in links.iter().filter_map(|it| live.acl.policies.get(&key([&it.id]))) {
-            let acl = &self.tables.acl;
-            if linked == Linked::All || acl.policies.get(&key([&policy.id])).is_none() {
-                let owner = acl.policy_names.get(&key([&policy.name])).map(|it| &*it.id);
-                let name = free_name(&policy.name, &policy.id, owner);
-                self.put_policy(index, AclPolicy { name, ..AclPolicy::clone(policy) });
+            if linked == Linked::All || self.tables.acl.policies.get(&key([&policy.id])).is_none() {
+                self.keep_policy(index, policy);
             }
         }
+    }
+
+    fn keep_policy(&mut self, index: u64, policy: &AclPolicy) {
+        let owner = self.tables.acl.policy_names.get(&key([&policy.name])).map(|it| &*it.id);
+        let name = free_name(&policy.name, &policy.id, owner);
+        self.put_policy(index, AclPolicy { name, ..policy.clone() });
     }
 
     /// Copies a role of the state `live` with its policies.

@@ -295,6 +295,7 @@ fn planned_restore_samples() -> [(&'static str, Command); 3] {
         kept_tokens: vec!["a".to_owned()],
         is_from_own_servers: true,
         time: Timestamp(1 << 60),
+        narrowed_policies: Vec::new(),
     };
     [
         ("restore_replace", RestoreStep::Replace(plan)),

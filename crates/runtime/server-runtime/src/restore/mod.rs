@@ -5,9 +5,9 @@ mod agents;
 
 use std::collections::HashMap;
 
-use acl::{Level as AccessLevel, Resource};
+use acl::{Authorizer, Level as AccessLevel, Resource, Rules, Syntax};
 use model::restore::{AgentTokens, RestoreOptions, RestoreReport};
-use model::{NodeName, Token};
+use model::{AclPolicy, NodeName, Token};
 use parking_lot::Mutex;
 use raft::node::ProposeError;
 use rpc::message::Method;
@@ -51,6 +51,21 @@ impl Planner {
         self.options.revives && self.options.agent_tokens != AgentTokens::Keep
     }
 
+    /// Returns whether `new` is a later version of a policy that takes away some access. Rules that
+    /// cannot be compared count as narrowed.
+    fn was_narrowed(&self, old: &AclPolicy, new: &AclPolicy) -> bool {
+        let parse = |policy: &AclPolicy| {
+            let rules = Rules::parse(&policy.rules, Syntax::Current).ok()?;
+            Some(Authorizer::new([&rules], self.settings.default))
+        };
+        let narrows = || parse(old).zip(parse(new)).is_none_or(|(old, new)| new.narrows(&old));
+        let loses_datacenter = !new.datacenters.is_empty()
+            && (old.datacenters.is_empty()
+                || old.datacenters.iter().any(|it| !new.datacenters.contains(it)));
+        old.modify_index < new.modify_index
+            && (loses_datacenter || (old.rules != new.rules && narrows()))
+    }
+
     /// Returns the plan for replacing `live` with `snapshot`, and its effects. This can take seconds.
     /// `savers` is the Raft configuration in the archive.
     pub(crate) fn plan(
@@ -62,11 +77,16 @@ impl Planner {
         // An equal address proves nothing: a drill can run in a copy of the network.
         let has_saved =
             |it: &model::RaftServer| savers.iter().any(|other| other.id == it.id.as_str());
+        let saved = snapshot.view();
+        let narrowed = live
+            .acl_policies()
+            .filter(|new| saved.acl_policy(&new.id).is_some_and(|old| self.was_narrowed(old, new)));
         let mut plan = RestorePlan {
             revives: self.options.revives,
             kept_tokens: Vec::new(),
             is_from_own_servers: self.servers.iter().any(has_saved),
             time: backend::tokens::now(),
+            narrowed_policies: narrowed.map(|it| it.id.clone()).collect(),
         };
         let (mut restored, mut revoked) = snapshot.rehearse(live, &plan);
         if self.settings.enabled {
