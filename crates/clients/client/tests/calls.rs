@@ -218,7 +218,7 @@ async fn only_a_restore_that_trickles_times_out() {
         });
         match client.snapshot_restore("", model::restore::RestoreOptions::default(), archive).await
         {
-            Ok(()) => assert!(is_complete),
+            Ok(_) => assert!(is_complete),
             Err(error) => {
                 assert!(!is_complete && matches!(error, Error::TimedOut { .. }), "{error}");
             }
