@@ -40,14 +40,16 @@ pub(crate) fn stand_in(caller: &Caller, source: Source<'_>) -> Option<Source<'st
     let (is_visible, tables): (bool, &[Table]) = match source {
         Source::Key(key) => (caller.allows(Key, key, Read), &[Kv]),
         Source::Prefix(prefix) => (caller.allows_prefix(Key, prefix, Read), &[Kv]),
-        Source::Service(name) | Source::Mesh(name) | Source::Gateway(name) => {
+        Source::Service(name)
+        | Source::Mesh(name)
+        | Source::Gateway(name)
+        | Source::Ingress(name) => {
             (caller.allows(Service, &**name, Read), &[Nodes, Services, Checks, ConfigEntries])
         }
         Source::Node(name) => (caller.allows(Node, &**name, Read), &[Nodes, Services]),
         Source::Imported(..) => (can_read_imports(caller), &[ImportedServices]),
         // Their permissions do not follow from a name in the source.
         Source::Tables(_)
-        | Source::Ingress(_)
         | Source::GatewayStatus(_)
         | Source::Session(_)
         | Source::NodeSessions(_) => return None,
@@ -159,7 +161,8 @@ pub(crate) fn hides_subject(caller: &Caller, query: &Query) -> bool {
         | Query::ServiceHealth { service, .. }
         | Query::ServiceChecks { service, .. }
         | Query::MeshNodes { service, .. }
-        | Query::MeshHealth { service, .. } => !caller.allows(Service, &**service, Read),
+        | Query::MeshHealth { service, .. }
+        | Query::IngressHealth { service, .. } => !caller.allows(Service, &**service, Read),
         Query::NodeServices { node } | Query::NodeChecks { node } => {
             !caller.allows(Node, &**node, Read)
         }

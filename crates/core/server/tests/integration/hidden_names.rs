@@ -32,6 +32,13 @@ fn guesses() -> Vec<Query> {
         get("app/secret/alpha"),
         health(name, false),
         Query::ServiceChecks { service: name.into(), near: "".into(), meta: TextMap::new() },
+        Query::IngressHealth {
+            service: name.into(),
+            tags: Vec::new(),
+            passing: false,
+            near: "".into(),
+            meta: TextMap::new(),
+        },
         Query::NodeServices { node: name.into() },
         Query::NodeChecks { node: name.into() },
     ];
