@@ -85,6 +85,9 @@ fn only_a_changed_registration_is_written_to_the_log() {
     (0..50).for_each(|_| register("old"));
     // The server also writes on its own, such as coordinates.
     assert!(index() - before < 20);
+    agent.put("/v1/catalog/deregister", r#"{"Node": "n1", "ServiceID": "web"}"#);
+    register("old");
+    assert_eq!(agent.get_json("/v1/catalog/service/web")[0]["ServiceID"], "web");
     register("new");
     until_tagged("new");
 }

@@ -155,14 +155,16 @@ impl Registry {
         REGISTERED.check("the size of this agent's services and checks", self.size + new - old)
     }
 
-    /// Adds or replaces a service. Its name and tags are copied to its checks. An identical
-    /// registration needs no write to the catalog.
+    /// Adds or replaces a service. Its name and tags are copied to its checks. An unchanged
+    /// definition from a file is not sent again. One from the API is, because its caller expects to
+    /// find it in the catalog even if somebody has removed it there.
     pub fn put_service(&mut self, service: NodeService, token: Token, source: Source) {
         let revision = self.next_revision();
         let id = service.id.clone();
         self.gone_services.remove(&id);
         self.exposed.put(&service);
-        let in_sync = !self.sync_failures.has_service(&id)
+        let in_sync = source == Source::Local
+            && !self.sync_failures.has_service(&id)
             && self
                 .services
                 .get(&id)
@@ -237,7 +239,8 @@ impl Registry {
         };
         // The catalog only copies the name and tags of a changed service when its check is written.
         let unchanged = self.take_check(&check.check_id).filter(|old| {
-            old.in_sync
+            source == Source::Local
+                && old.in_sync
                 && old.token == token
                 && *old.check == check
                 && !self.sync_failures.has_check(&check.check_id)

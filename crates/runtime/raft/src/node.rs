@@ -363,6 +363,18 @@ impl RaftNode {
         self.propose_within(command, limits::CALL_TIMEOUT).await
     }
 
+    /// Returns a future that waits until all earlier proposals are applied or have failed; `None` if
+    /// there are none. A proposal can be pending after its request has timed out.
+    #[must_use]
+    pub fn pending_proposals(
+        &self,
+    ) -> Option<impl Future<Output = Result<(), ProposeError>> + use<>> {
+        let pending = timeout(limits::CALL_TIMEOUT, self.proposals.pending()?);
+        Some(async {
+            pending.await.map_err(|_| ProposeError::failed("timed out waiting for earlier writes"))
+        })
+    }
+
     pub(super) async fn propose_within(
         &self,
         command: Bytes,

@@ -6,6 +6,7 @@
 //! command keeps its own entry and its own result.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use budget::{Principal, RequestContext};
 use bytes::Bytes;
@@ -14,7 +15,7 @@ use openraft::Raft;
 use openraft::errors::{ClientWriteError, Fatal, RaftError};
 use openraft::raft::{WriteOption, WriteResponse};
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use super::state_machine::StateMachine;
 use super::types::{Command, TypeConfig};
@@ -45,14 +46,31 @@ pub fn with_origin(command: Bytes) -> Command {
 
 /// Proposals that wait for the next batch. Clones share them.
 #[derive(Clone, Default)]
-pub struct Proposals(Arc<Mutex<Vec<Proposal>>>);
+pub struct Proposals(Arc<Shared>);
+
+#[derive(Default)]
+struct Shared {
+    waiting: Mutex<Vec<Proposal>>,
+    /// Number of all proposals so far.
+    begun: AtomicU64,
+    /// Number of those that were applied or have failed.
+    ended: watch::Sender<u64>,
+}
 
 impl Proposals {
+    /// Returns a future that waits for the proposals so far; `None` if they have all ended.
+    pub fn pending(&self) -> Option<impl Future<Output = ()> + use<>> {
+        let begun = self.0.begun.load(Ordering::SeqCst);
+        let mut ended = (*self.0.ended.borrow() < begun).then(|| self.0.ended.subscribe())?;
+        Some(async move { drop(ended.wait_for(|it| *it >= begun).await) })
+    }
+
     /// Proposes a command and waits until it is applied. Dropping the future does not withdraw it.
     pub async fn write(&self, raft: &Raft<TypeConfig, StateMachine>, command: Command) -> Written {
         let (sender, written) = oneshot::channel();
         let is_first = {
-            let mut waiting = self.0.lock();
+            let mut waiting = self.0.waiting.lock();
+            self.0.begun.fetch_add(1, Ordering::SeqCst);
             waiting.push((command, sender));
             waiting.len() == 1
         };
@@ -63,11 +81,16 @@ impl Proposals {
         written.await.unwrap_or(Err(RaftError::Fatal(Fatal::Stopped)))
     }
 
-    /// Sends the waiting commands and returns their results. If Raft stops, the senders are
-    /// dropped.
     async fn send_batch(self, raft: Raft<TypeConfig, StateMachine>) {
         tokio::task::yield_now().await;
-        let batch = std::mem::take(&mut *self.0.lock());
+        let batch = std::mem::take(&mut *self.0.waiting.lock());
+        let count = batch.len() as u64;
+        Self::send(batch, &raft).await;
+        self.0.ended.send_modify(|it| *it += count);
+    }
+
+    /// Sends commands and returns their results. If Raft stops, the senders are dropped.
+    async fn send(batch: Vec<Proposal>, raft: &Raft<TypeConfig, StateMachine>) {
         let (commands, senders): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
         let Ok(mut results) = raft.client_write_many(commands, WriteOption::default()).await else {
             return;
@@ -117,6 +140,11 @@ mod tests {
             matches!(result.unwrap().response.0, Some(state::Outcome::Bool(true)))
         };
         assert_eq!(Vec::from_iter(results.into_iter().map(is_created)), [false, true, false, true]);
+        assert!(create("canceled").now_or_never().is_none());
+        proposals.pending().unwrap().await;
+        assert!(
+            node.reader().load().kv(&"canceled".into()).is_some() && proposals.pending().is_none()
+        );
         node.shutdown().await;
         assert!(create("d").await.is_err());
     }

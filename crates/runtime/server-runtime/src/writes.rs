@@ -118,8 +118,8 @@ impl Server {
         }
         // A new leader must know all tokens and revocations before it checks one. It must also know
         // the catalog before it finds that a registration changes nothing.
-        if (self.guard.settings().enabled
-            || matches!(write, Write::Register(_) | Write::RegisterAll(_)))
+        let is_registration = matches!(write, Write::Register(_) | Write::RegisterAll(_));
+        if (self.guard.settings().enabled || is_registration)
             && !self.raft.is_ready_to_read(Consistency::Default)
             && let Err(error) = Box::pin(self.raft.ready_to_read(Consistency::Default)).await
         {
@@ -138,11 +138,21 @@ impl Server {
         };
         // An unknown token is refused without waiting for a permit.
         let is_slow = is_expensive(&self.raft.reader().load(), write);
-        let prepared = if is_slow && self.caller(token).is_ok() {
-            let work = async { prepare(&self.raft.reader().view()) };
-            Box::pin(self.account(token).run_expensive(work)).await
-        } else {
-            prepare(&self.raft.reader().load())
+        let mut pending =
+            if is_registration { self.raft.pending_proposals().map(Box::pin) } else { None };
+        let prepared = loop {
+            let prepared = if is_slow && self.caller(token).is_ok() {
+                let work = async { prepare(&self.raft.reader().view()) };
+                Box::pin(self.account(token).run_expensive(work)).await
+            } else {
+                prepare(&self.raft.reader().load())
+            };
+            // `critical` only looks unchanged while an earlier `passing` is not applied yet.
+            let is_skipped = matches!(prepared, Ok((_, Prepared::Respond(_))));
+            let Some(earlier) = pending.take().filter(|_| is_skipped) else { break prepared };
+            if let Err(error) = earlier.await {
+                return error.into();
+            }
         };
         let (caller, command, cost) = match prepared {
             Ok((caller, Prepared::Propose(command, cost))) => (caller, command, cost),
