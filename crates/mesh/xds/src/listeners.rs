@@ -163,15 +163,21 @@ pub(crate) fn replacements(listener: &Json) -> impl DoubleEndedIterator<Item = J
 
 /// Headers in which a load balancer describes the original request. Envoy itself replaces
 /// `x-forwarded-proto`.
-const FORWARDING_HEADERS: [&str; 9] = [
+const FORWARDING_HEADERS: [&str; 15] = [
     "forwarded",
+    "true-client-ip",
+    "x-client-ip",
     "x-envoy-external-address",
     "x-forwarded-for",
     "x-forwarded-host",
     "x-forwarded-port",
     "x-forwarded-prefix",
+    "x-forwarded-protocol",
     "x-forwarded-scheme",
+    "x-forwarded-server",
     "x-forwarded-ssl",
+    "x-forwarded-uri",
+    "x-original-url",
     "x-real-ip",
 ];
 
