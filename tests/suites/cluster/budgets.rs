@@ -361,7 +361,8 @@ fn waiting_alias_checks_keep_no_rows() {
 
 #[test]
 fn the_permissions_of_many_tokens_do_not_add_up() {
-    let server = server(&[]);
+    // The cache of permissions may use a sixteenth of the memory.
+    let server = Agent::server(&Program::ours().with_memory(192), &[HARDENED, "-node=n1"]);
     let join = format!("-retry-join={}", server.address());
     let client = Agent::start(&Program::ours().with_memory(192), &[HARDENED, &join, "-node=c"]);
     put(&client, "ready", b"1");

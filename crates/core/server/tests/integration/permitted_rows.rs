@@ -81,7 +81,7 @@ fn rows_are_shown_with_their_grants_and_hidden_without_any_of_them() {
     let cases = [
         (of_proxy, nodes),
         (of_proxy, health),
-        ("node:read:n1 service:read:web", ingress),
+        ("node:read:n1 service:read:web service:read:db", ingress),
         (
             "node:read:n1 service:read:web service:read:db service:read:proxy",
             Query::NodeDump { node: "n1".into() },
