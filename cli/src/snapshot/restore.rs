@@ -59,13 +59,41 @@ fn run(parsed: &Parsed) -> Outcome {
         }
         let datacenter = parsed.value(DATACENTER).unwrap_or_default();
         let archive = futures::stream::iter(pieces(path)?);
+        let mut backup = None;
         if !parsed.is_set(NO_BACKUP) {
-            let backup = backup_path(parsed, source.is_none().then_some(path))?;
-            back_up(&client, datacenter, &backup).await?;
+            let file = backup.insert(backup_path(parsed, source.is_none().then_some(path))?);
+            back_up(&client, datacenter, file).await?;
         }
         let restored = client.snapshot_restore(datacenter, options, archive).await;
+        if let Some(file) = backup.filter(|_| restored.as_ref().is_err_and(is_refusal)) {
+            remove_backup(&file);
+        }
         restored.map(|report| Report::line(describe(&report))).context("Error restoring snapshot")
     })
+}
+
+/// Returns whether the restore has certainly not happened. Status 500 alone does not tell: the leader
+/// may have failed after the last step.
+fn is_refusal(error: &client::Error) -> bool {
+    match error {
+        client::Error::Connect { .. } => true,
+        client::Error::Status { status, body, .. } => {
+            matches!(*status, 400 | 403 | 413 | 429) || body.contains("nothing was changed")
+        }
+        _ => false,
+    }
+}
+
+/// Removes the copy of a state that was not replaced, because it contains all tokens.
+fn remove_backup(path: &Path) {
+    match std::fs::remove_file(path) {
+        Ok(()) => eprintln!("Removed {}, because nothing was restored.", path.display()),
+        Err(error) => eprintln!(
+            "Cannot remove {}, which contains all tokens: {}",
+            path.display(),
+            os_error_text(&error)
+        ),
+    }
 }
 
 fn describe(report: &RestoreReport) -> String {
@@ -81,11 +109,15 @@ fn describe(report: &RestoreReport) -> String {
     };
     let mut parts = vec!["Restored snapshot".to_owned()];
     if report.revoked_count > 0 {
-        let result =
-            if report.revived { "is valid again" } else { "stays revoked; -revive brings it back" };
+        let result = if report.revived {
+            "is valid again"
+        } else {
+            "stays revoked or restricted; -revive brings it back"
+        };
         let (count, list) = (report.revoked_count, list(&report.revoked));
         parts.push(format!(
-            "Access that was revoked after the snapshot ({count}) {result}:\n{list}"
+            "Access that was revoked after the snapshot ({count}) {result}:\n{list}\n\n\
+             Other changes after the snapshot were undone."
         ));
     }
     if !report.kept.is_empty() {

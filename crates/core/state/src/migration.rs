@@ -10,14 +10,14 @@ use std::io::{BufReader, Read};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use model::{LockDelay, MigrationPhase};
+use model::{Key, MigrationPhase};
 use serde::Serialize;
 
 use crate::acl_command::AclCommand;
 use crate::command::Command;
 use crate::inventory::SnapshotError;
 use crate::key::key;
-use crate::limits::{LOCK_DELAY_MAX_NANOS, SWITCH_INDEX_MARGIN};
+use crate::limits::SWITCH_INDEX_MARGIN;
 use crate::migration_step::{Migration, MigrationStep};
 use crate::outcome::Outcome;
 use crate::radix::{Stamp, Tree};
@@ -261,35 +261,13 @@ fn update(
     tables.data_ids = Arc::clone(&old.data_ids);
     tables.lineage = Arc::clone(&old.lineage);
     tables.acl.server_secret.clone_from(&old.acl.server_secret);
-    carry_lock_delays(old, &mut new, next);
+    // Consul has lock-delays only in memory. A lock whose session has ended since the last update
+    // starts one, unless another session holds it now.
+    let copy = new.tables.clone();
+    let is_free = |locked: &Key| copy.kv.get(locked).is_none_or(|entry| entry.session.is_empty());
+    new.carry_lock_delays(next, old, |held| copy.session(&held.session).is_none(), is_free);
     draft.replace(new);
     Ok(())
-}
-
-/// Keeps track of lock-delays, which Consul has only in memory. A lock whose session has ended
-/// since the last update starts one, unless another session holds it now.
-fn carry_lock_delays(old: &Tables, new: &mut Draft, index: u64) {
-    let started = old
-        .held_locks
-        .iter()
-        .filter(|held| new.tables.session(&held.session).is_none())
-        .filter_map(|held| {
-            let nanos = u64::try_from(old.session(&held.session)?.lock_delay)
-                .ok()?
-                .min(LOCK_DELAY_MAX_NANOS);
-            (nanos > 0).then(|| LockDelay { key: held.key.clone(), index, nanos })
-        });
-    let is_free = |delay: &LockDelay| {
-        new.tables.kv.get(&delay.key).is_none_or(|entry| entry.session.is_empty())
-    };
-    let running = old.lock_delays.iter().map(|delay| LockDelay::clone(delay));
-    let delays: Vec<LockDelay> = running.chain(started).filter(is_free).collect();
-    let newest =
-        delays.iter().map(|delay| delay.index).fold(old.table_index(Table::LockDelays), u64::max);
-    delays.into_iter().for_each(|delay| new.insert_lock_delay(delay));
-    if newest > 0 {
-        new.bump(Table::LockDelays, newest);
-    }
 }
 
 #[cfg(test)]

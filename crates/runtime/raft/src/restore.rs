@@ -64,7 +64,7 @@ impl RaftNode {
     ) -> Result<(), RequestError> {
         let Ok(_only) = self.restoring.try_lock() else {
             return Err(RequestError::failed(
-                "another snapshot is being restored; try again later",
+                "another snapshot is being restored; try again later; nothing was changed",
             ));
         };
         self.check_space(size)?;
@@ -145,9 +145,9 @@ impl RaftNode {
         let command = Command::Restore(RestoreChange { id, step }).encode();
         match self.propose_within(command.into(), limit).await {
             Ok(Outcome::Error(text)) => Err(RequestError::failed(text)),
-            Ok(Outcome::Outdated) => {
-                Err(RequestError::failed("a snapshot cannot be restored during a migration"))
-            }
+            Ok(Outcome::Outdated) => Err(RequestError::failed(
+                "a snapshot cannot be restored during a migration; nothing was changed",
+            )),
             Ok(_) => Ok(()),
             Err(error) => Err(unchanged(error)),
         }

@@ -366,3 +366,105 @@ fn a_restore_that_would_lock_out_an_agent_is_refused() {
     restore(&server, "&force", &snapshot);
     assert_eq!(own(&server, &new).status, 403);
 }
+
+#[test]
+fn undoing_a_revival_revokes_again() {
+    let agent = Guarded::start();
+    let token = agent.token(READ_KEYS);
+    let policy = text(&own(&agent, &token).json()["Policies"][0], "ID");
+    write_intentions(&agent, "db", &[source("gone", "allow"), source("denied", "allow")]);
+    let snapshot = save(&agent);
+    delete(&agent, &token);
+    remove(&agent, &format!("acl/policy/{policy}"));
+    write_intentions(&agent, "db", &[source("denied", "deny")]);
+    let undo = save(&agent);
+    let listed = restore(&agent, "&revive", &snapshot);
+    assert!(listed.starts_with("token policy intention intention"), "{listed}");
+    let path = format!("acl/token/{}", text(&own(&agent, &token).json(), "AccessorID"));
+    agent.manage("PUT", &path, &json!({"Description": "edited", "Policies": [{"ID": policy}]}));
+
+    assert_eq!(restore(&agent, "", &undo), "");
+    assert_eq!(restore(&agent, "", &snapshot), listed);
+    assert_eq!(own(&agent, &token).status, 403);
+    assert_eq!(intentions(&agent), ["denied db deny"]);
+}
+
+#[test]
+fn attached_denials_stay_until_they_are_revived() {
+    let agent = Guarded::start();
+    let put = |path: &str, body: Value| agent.manage("PUT", path, &body);
+    put("kv/a", json!(1));
+    put("acl/policy", json!({"Name": "read", "Rules": READ_KEYS}));
+    let read = json!([{"Name": "read"}]);
+    let role = text(&put("acl/role", json!({"Name": "team", "Policies": read})), "ID");
+    let tokens = [json!([]), json!([]), json!([{"ID": role}]), json!([])]
+        .map(|roles| put("acl/token", json!({"Policies": read, "Roles": roles})));
+    let snapshot = save(&agent);
+    put("acl/policy", json!({"Name": "denial", "Rules": r#"key "a" { policy = "deny" }"#}));
+    put("acl/policy", json!({"Name": "more", "Rules": r#"key "denylist" { policy = "read" }"#}));
+    put("acl/role", json!({"Name": "barred", "Policies": [{"Name": "denial"}]}));
+    let both = json!([{"Name": "read"}, {"Name": "denial"}]);
+    let path = |at: usize| format!("acl/token/{}", text(&tokens[at], "AccessorID"));
+    put(&path(0), json!({"Policies": both}));
+    put(&path(1), json!({"Policies": read, "Roles": [{"Name": "barred"}]}));
+    put(&format!("acl/role/{role}"), json!({"Name": "team", "Policies": both}));
+    put(&path(3), json!({"Policies": [{"Name": "read"}, {"Name": "more"}]}));
+    let status = |it: &Value| agent.call("GET", "kv/a", &text(it, "SecretID"), &Value::Null).status;
+
+    for _ in 0..2 {
+        assert_eq!(restore(&agent, "", &snapshot), "token token role");
+        assert_eq!(tokens.each_ref().map(status), [403, 403, 403, 200]);
+    }
+    assert_eq!(restore(&agent, "&revive", &snapshot), "token token role");
+    assert_eq!(tokens.each_ref().map(status), [200; 4]);
+}
+
+#[test]
+fn a_restore_starts_and_keeps_lock_delays() {
+    let agent = Guarded::start();
+    let session =
+        || text(&agent.manage("PUT", "session/create", &json!({"LockDelay": "60s"})), "ID");
+    let change = |verb: &str, key: &str, session: &str| {
+        let path = format!("/v1/kv/{key}?{verb}={session}&token={MANAGEMENT}");
+        agent.0.request("PUT", &path, b"").expect("a response").json() == true
+    };
+    eventually("the registration of the server", LIMIT, || {
+        let checks = agent.get("health/state/passing");
+        checks[0].is_object().then_some(()).ok_or_else(|| checks.to_string())
+    });
+    let old = session();
+    assert!(change("acquire", "kept", &old) && change("acquire", "passed", &old));
+    let snapshot = save(&agent);
+    let [new, ended] = [session(), session()];
+    assert!(change("release", "passed", &old));
+    for (key, holder) in [("old", &old), ("new", &new), ("passed", &new), ("ended", &ended)] {
+        assert!(change("acquire", key, holder), "{key}");
+    }
+    agent.manage("PUT", &format!("session/destroy/{ended}"), &Value::Null);
+
+    restore(&agent, "", &snapshot);
+    assert!(change("release", "kept", &old) && change("release", "passed", &old));
+    let next = session();
+    let keys = ["old", "new", "passed", "ended", "kept", "unused"];
+    assert_eq!(
+        keys.map(|it| change("acquire", it, &next)),
+        [false, false, false, false, true, true]
+    );
+}
+
+#[test]
+fn a_refused_restore_leaves_no_copy() {
+    let agent = Guarded::start();
+    let dir = tempfile::tempdir().expect("a folder");
+    let file = dir.path().join("backup.snap");
+    let token = format!("-token={MANAGEMENT}");
+    let snapshot = save(&agent);
+    let files_after = |bytes: &[u8]| {
+        std::fs::write(&file, bytes).expect("written");
+        let output = agent.0.command(&["snapshot", "restore", &token, &file.to_string_lossy()]);
+        assert!(format!("{output:?}").contains("Saved the current state"), "{output:?}");
+        std::fs::read_dir(dir.path()).expect("a folder").count()
+    };
+    assert_eq!(files_after(&snapshot[..snapshot.len() / 2]), 1);
+    assert_eq!(files_after(&snapshot), 2);
+}

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use model::HeldLock;
 use model::restore::ReportedObject;
 
 use crate::level::Level;
@@ -111,6 +112,13 @@ fn replace(
     let live = draft.tables.clone();
     draft.replace(restored);
     draft.limit_history(next, limits);
+    if live.level >= Level::REVOCATIONS {
+        // The delay also applies if the snapshot has an earlier holder, who may release the key at once.
+        let keys = draft.tables.kv.clone();
+        let is_lost =
+            |held: &HeldLock| keys.get(&held.key).is_none_or(|it| it.session != held.session);
+        draft.carry_lock_delays(next, &live, is_lost, |_| true);
+    }
     if live.level >= Level::BASELINE {
         draft.keep_shared(next, &live, &outdated);
     }

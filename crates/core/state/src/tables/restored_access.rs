@@ -66,6 +66,24 @@ fn links(grant: Grant<'_>) -> BTreeSet<Link<'_>> {
         .collect()
 }
 
+/// Returns whether `new` is a later version of the token or role `old`.
+fn is_later(old: Grant<'_>, new: Grant<'_>) -> bool {
+    match (old, new) {
+        (Grant::Token(old), Grant::Token(new)) => {
+            // Each cluster has its own anonymous token.
+            (&old.accessor_id, old.create_time) == (&new.accessor_id, new.create_time)
+                && old.modify_index < new.modify_index
+        }
+        (Grant::Role(old), Grant::Role(new)) => old.modify_index < new.modify_index,
+        _ => false,
+    }
+}
+
+/// Returns whether a policy may have a `deny` rule. The state cannot parse rules.
+fn may_deny(policy: &AclPolicy) -> bool {
+    policy.rules.to_lowercase().contains("\"deny\"")
+}
+
 /// Returns whether `new` may deny calls that `old` left to a wildcard or to the default.
 fn adds_denial(old: Option<&IntentionSource>, new: &IntentionSource) -> bool {
     let was_open = |old: &IntentionSource| {
@@ -109,7 +127,11 @@ impl Tables {
                 (Grant::Intention(_, old), Some(Grant::Intention(_, new))) => {
                     narrows(old, new) && is_recorded()
                 }
-                (_, Some(new)) => snapshot.has_lost_link(grant, new),
+                (_, Some(new)) => {
+                    is_later(grant, new)
+                        && (snapshot.has_lost_link(grant, new)
+                            || self.has_gained_denial(grant, new))
+                }
             };
             is_revoked.then_some(Revoked { grant, current })
         });
@@ -166,20 +188,24 @@ impl Tables {
     /// Returns whether a token or role of this state has later lost a link. Losing a policy that only
     /// denies is no revocation.
     fn has_lost_link(&self, old: Grant<'_>, new: Grant<'_>) -> bool {
-        let is_later = match (old, new) {
-            (Grant::Token(old), Grant::Token(new)) => {
-                // Each cluster has its own anonymous token.
-                (&old.accessor_id, old.create_time) == (&new.accessor_id, new.create_time)
-                    && old.modify_index < new.modify_index
-            }
-            (Grant::Role(old), Grant::Role(new)) => old.modify_index < new.modify_index,
-            _ => false,
-        };
         let denies = |link: &Link<'_>| {
             let Link::Policy(id) = link else { return false };
             self.acl.policies.get(&key([id])).is_some_and(|it| !rules_grant(&it.rules))
         };
-        is_later && !links(old).difference(&links(new)).all(denies)
+        !links(old).difference(&links(new)).all(denies)
+    }
+
+    /// Returns whether a token or role of this state has a link to a `deny` rule that `old` lacks.
+    fn has_gained_denial(&self, old: Grant<'_>, new: Grant<'_>) -> bool {
+        let denies = |id: &str| self.acl.policies.get(&key([id])).is_some_and(|it| may_deny(it));
+        links(new).difference(&links(old)).any(|link| match *link {
+            Link::Policy(id) => denies(id),
+            Link::Role(id) => {
+                let role = self.acl.roles.get(&key([id]));
+                role.is_some_and(|role| role.policies.iter().any(|it| denies(&it.id)))
+            }
+            Link::Service(_) | Link::Node(_) | Link::Template(_) => false,
+        })
     }
 
     /// Returns the IDs of the policies that apply to a token, also through its roles.
@@ -203,7 +229,7 @@ impl Draft {
         let mut revoked = live.revoked_in(&snapshot);
         self.keep_revocations(live);
         if plan.revives {
-            revoked.iter().for_each(|it| self.regrant(it.grant));
+            revoked.iter().for_each(|it| self.revive(it.grant));
         }
         revoked.extend(live.restrictions_since(&snapshot, plan));
         if !plan.revives {
@@ -279,8 +305,7 @@ impl Draft {
     /// Gives each token that has lost a `deny` rule of the snapshot its permissions in `live`. The
     /// rest of its restored policies could otherwise allow what neither state did.
     fn keep_denials(&mut self, index: u64, live: &Tables, snapshot: &Tables) {
-        let denying =
-            snapshot.acl.policies.iter().filter(|it| it.rules.to_lowercase().contains("deny"));
+        let denying = snapshot.acl.policies.iter().filter(|it| may_deny(it));
         let denying = BTreeSet::from_iter(denying.map(|it| &*it.id));
         let restored = self.tables.clone();
         for old in snapshot.acl.tokens.iter() {

@@ -26,6 +26,10 @@ pub(super) const GRANTS: &str = "revoked";
 const COUNT: &str = "revoked-count";
 /// Name of the index up to which revocations may be missing.
 const FORGOTTEN: &str = "revoked-forgotten";
+/// Value of an entry whose revocation a restore has undone on request. Unlike a grant that was given
+/// again, it yields to the entry in a snapshot. No revocation has this index, because the grant had
+/// to be written first.
+const REVIVED: u64 = 1;
 
 /// Description of the token that the leader creates from its configuration.
 pub const INITIAL_TOKEN_DESCRIPTION: &str = "Initial Management Token";
@@ -43,13 +47,13 @@ impl Tables {
     /// Returns whether no token has this secret, and the deletion of one is recorded.
     pub(crate) fn was_deleted(&self, secret: &Token, is_local: bool) -> bool {
         self.acl.secrets.get(secret.secret().as_bytes()).is_none()
-            && self.indexes.get(&token_name(secret, is_local)).is_some()
+            && self.revocation(&token_name(secret, is_local)).is_some()
     }
 
     /// Returns whether this state records a revocation that `snapshot` does not know.
     pub(super) fn has_revoked_since(&self, snapshot: &Self, grant: Grant<'_>) -> bool {
         let is_new = |name: &[u8]| {
-            self.indexes.get(name).is_some_and(|index| snapshot.indexes.get(name) != Some(index))
+            self.revocation(name).is_some_and(|index| snapshot.revocation(name) != Some(index))
         };
         is_new(&grant.name())
             || matches!(grant, Grant::Token(it) if is_new(&name_of(&it.secret_id)))
@@ -60,6 +64,11 @@ impl Tables {
     pub(super) fn revocations_forgotten(&self) -> u64 {
         let of_consul = self.migration.map_or(0, |it| it.source_index);
         self.number(FORGOTTEN).max(of_consul)
+    }
+
+    /// Returns the index of a revocation that is in force.
+    fn revocation(&self, name: &[u8]) -> Option<u64> {
+        self.indexes.get(name).copied().filter(|index| *index != REVIVED)
     }
 
     fn number(&self, name: &str) -> u64 {
@@ -96,8 +105,21 @@ impl Draft {
     /// Removes the revocation of a grant that was given again.
     pub(super) fn regrant(&mut self, grant: Grant<'_>) {
         let count = self.tables.number(COUNT);
-        if count > 0 && self.tables.indexes.remove(&grant.name(), &mut self.changes).is_some() {
+        if count == 0 {
+            return;
+        }
+        let name = grant.name();
+        if self.tables.revocation(&name).is_some() {
+            self.tables.indexes.remove(&name, &mut self.changes);
             self.set_number(COUNT, count - 1);
+        }
+    }
+
+    /// Suspends the revocation of a grant that a restore brings back on request.
+    pub(super) fn revive(&mut self, grant: Grant<'_>) {
+        let name = grant.name();
+        if self.tables.revocation(&name).is_some() {
+            self.insert_revocation(&name, REVIVED);
         }
     }
 
@@ -137,10 +159,15 @@ impl Draft {
         if replaced.level < Level::REVOCATIONS {
             return;
         }
-        // What the replaced state has was given again after the revocations in the snapshot.
-        replaced.grants().for_each(|grant| self.regrant(grant));
+        // What the replaced state has was given again after the revocations in the snapshot, unless
+        // it was only revived.
+        let given =
+            replaced.grants().filter(|it| replaced.indexes.get(&it.name()) != Some(&REVIVED));
+        given.for_each(|grant| self.regrant(grant));
         for (name, index) in replaced.indexes.newer(&key([GRANTS]), 0) {
-            self.insert_revocation(&name, *index);
+            if *index != REVIVED || self.tables.revocation(&name).is_none() {
+                self.insert_revocation(&name, *index);
+            }
         }
         self.forget_until(replaced.number(FORGOTTEN));
     }

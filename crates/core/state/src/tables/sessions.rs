@@ -24,6 +24,10 @@ fn held_key(session: &str, locked: &Key) -> Bytes {
     bytes
 }
 
+fn delay_nanos(session: &Session) -> u64 {
+    u64::try_from(session.lock_delay).unwrap_or(0).min(LOCK_DELAY_MAX_NANOS)
+}
+
 impl Tables {
     /// Returns the session with this ID, ignoring case.
     pub(crate) fn session(&self, id: &str) -> Option<&Arc<Session>> {
@@ -85,10 +89,38 @@ impl Draft {
 
     /// Starts the lock-delay of a session for a key that the session has lost.
     pub(super) fn start_lock_delay(&mut self, index: u64, locked: &Key, session: &Session) {
-        let nanos = u64::try_from(session.lock_delay).unwrap_or(0).min(LOCK_DELAY_MAX_NANOS);
+        let mut nanos = delay_nanos(session);
         if nanos > 0 {
+            // After a restore, a held key can still have the longer delay of another holder.
+            if self.tables.level >= Level::REVOCATIONS {
+                nanos = nanos.max(self.tables.lock_delays.get(locked).map_or(0, |it| it.nanos));
+            }
             self.insert_lock_delay(LockDelay { key: locked.clone(), index, nanos });
             self.bump(Table::LockDelays, index);
+        }
+    }
+
+    /// Keeps the lock-delays of the state `old` that this one replaces, and starts one for each of its
+    /// locks that `is_lost`. Only keys for which `applies` is true get a delay.
+    pub(crate) fn carry_lock_delays(
+        &mut self,
+        index: u64,
+        old: &Tables,
+        is_lost: impl Fn(&HeldLock) -> bool,
+        applies: impl Fn(&Key) -> bool,
+    ) {
+        let mut newest = old.table_index(Table::LockDelays);
+        for delay in old.lock_delays.iter().filter(|it| applies(&it.key)) {
+            newest = newest.max(delay.index);
+            self.insert_lock_delay(LockDelay::clone(delay));
+        }
+        if newest > 0 {
+            self.bump(Table::LockDelays, newest);
+        }
+        for held in old.held_locks.iter().filter(|it| is_lost(it) && applies(&it.key)) {
+            if let Some(session) = old.session(&held.session) {
+                self.start_lock_delay(index, &held.key, session);
+            }
         }
     }
 
