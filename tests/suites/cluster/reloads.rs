@@ -90,6 +90,10 @@ fn a_changed_token_replaces_the_one_from_the_api() {
         json!({"acl": {"enabled": true, "default_policy": "allow", "tokens": tokens}})
     };
     let server = Configured::start(|_| acl("anonymous"));
+    eventually("the initial token", TIMEOUT, || {
+        let response = server.agent.request("GET", "/v1/acl/token/self?token=root", b"")?;
+        if response.status == 200 { Ok(()) } else { Err(response.text()) }
+    });
     let body = br#"{"Token":"root"}"#;
     server.agent.request_with_retry("PUT", "/v1/agent/token/default", body);
     let is_root = || server.agent.get_json("/v1/acl/token/self")["SecretID"] == "root";
