@@ -180,9 +180,10 @@ impl RaftNode {
             let contact = Arc::<Contact>::default();
             let network = Network::new(pool, directory.clone(), cluster.clone(), contact.clone());
             let id = PeerId(settings.id);
-            let raft = Raft::new(id, Arc::new(config), network.clone(), log.clone(), machine)
-                .await
-                .map_err(|error| StartError::Raft(error.to_string()))?;
+            let raft =
+                Box::pin(Raft::new(id, Arc::new(config), network.clone(), log.clone(), machine))
+                    .await
+                    .map_err(|error| StartError::Raft(error.to_string()))?;
             let stored = raft.with_raft_state(|state| {
                 ClusterId::of(state.membership_state.effective().membership())
             });

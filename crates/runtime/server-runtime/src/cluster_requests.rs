@@ -7,7 +7,7 @@ use raft::node::ProposeError;
 use server::acl::table;
 use server::endpoint;
 use server::request::{
-    Action, Availability, Cluster, Consistency, ReadOptions, Request, RequestError, Response,
+    Action, Availability, Cluster, Consistency, Query, ReadOptions, Request, RequestError, Response,
 };
 use uuid::Uuid;
 
@@ -15,6 +15,31 @@ use crate::metrics;
 use crate::server::Server;
 
 impl Server {
+    /// Returns `None` if the leader must answer instead.
+    async fn answer_stale_read(
+        &self,
+        token: &model::Token,
+        options: &ReadOptions,
+        query: &Query,
+    ) -> Option<Result<Response, RequestError>> {
+        if self.is_behind(options) {
+            return None;
+        }
+        match Box::pin(self.read_stale(token, options, query)).await? {
+            // The token may be newer than the state of this server, but the leader knows
+            // it.
+            Err(error)
+                if matches!(
+                    error.reason,
+                    ErrorReason::UnknownToken | ErrorReason::UnknownAclObject
+                ) && !(self.raft.is_leader() && self.owns_data()) =>
+            {
+                None
+            }
+            response => Some(response),
+        }
+    }
+
     /// Returns the response if any server can provide it.
     pub(super) async fn handle_on_any_server(
         &self,
@@ -22,22 +47,7 @@ impl Server {
     ) -> Option<Result<Response, RequestError>> {
         match &request.action {
             Action::Read(options, query) if options.consistency == Consistency::Stale => {
-                if self.is_behind(options) {
-                    return None;
-                }
-                match Box::pin(self.read_stale(&request.token, options, query)).await? {
-                    // The token may be newer than the state of this server, but the leader knows
-                    // it.
-                    Err(error)
-                        if matches!(
-                            error.reason,
-                            ErrorReason::UnknownToken | ErrorReason::UnknownAclObject
-                        ) && !(self.raft.is_leader() && self.owns_data()) =>
-                    {
-                        None
-                    }
-                    response => Some(response),
-                }
+                self.answer_stale_read(&request.token, options, query).await
             }
             Action::Read(..) | Action::Write(_) => None,
             Action::Cluster(cluster) => match cluster {

@@ -183,7 +183,7 @@ impl Server {
                 if let Ok(Response::Txn(reply)) = &mut finished {
                     match (&caller, write) {
                         (Some(caller), Write::Txn(operations)) => {
-                            rows::retain_visible_results(caller, operations, reply)
+                            rows::retain_visible_results(caller, operations, reply);
                         }
                         _ => reply.results.clear(),
                     }

@@ -22,7 +22,7 @@ pub(crate) fn apply_restore(
     let RestoreChange { id, step } = change;
     match step {
         RestoreStep::Begin => {
-            draft.tables.staged = Some(Arc::new(Staged { id, chunks: Vec::new() }))
+            draft.tables.staged = Some(Arc::new(Staged { id, chunks: Vec::new() }));
         }
         RestoreStep::Original { is_running } => change_standby(draft, id, |old| {
             Some(Standby { is_original_running: Some(is_running), ..old.clone() })

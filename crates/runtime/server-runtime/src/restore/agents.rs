@@ -92,7 +92,7 @@ impl Lockout {
                     if token.description == INITIAL_TOKEN_DESCRIPTION
                         || works(after, token, node) => {}
                 Some(token) => {
-                    lost.entry(node.clone()).or_default().push(token.accessor_id.clone())
+                    lost.entry(node.clone()).or_default().push(token.accessor_id.clone());
                 }
                 None => drop(unseen.insert(node)),
             }

@@ -72,7 +72,11 @@ impl World {
                 }));
             }
             9 => {
-                self.put(EntryKind::ServiceResolver, name, &json!({"Redirect": {"Service": other}}))
+                self.put(
+                    EntryKind::ServiceResolver,
+                    name,
+                    &json!({"Redirect": {"Service": other}}),
+                );
             }
             10 => self.put(
                 EntryKind::TerminatingGateway,
