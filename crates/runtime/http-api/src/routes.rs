@@ -373,7 +373,7 @@ pub static ROUTES: &[Route] = routes! {
 
     "/v1/config": DATA => { PUT Servers ["dc cas"] => mesh::config::put }
     "/v1/config/": DATA.suffix(Name) => {
-        GET Servers [LIST, "bounded cached"] => mesh::config::get,
+        GET Servers [LIST, "bounded cached", "(passing)"] => mesh::config::get,
         DELETE Servers ["dc cas"] => mesh::config::delete,
     }
 
