@@ -120,7 +120,11 @@ fn every_route_refuses_the_conditions_and_selections_that_it_lacks() {
         }
         let own = http_api::parameters_of(method, pattern);
         let foreign = ["cas", "acquire", "dry-run", "tag", "passing", "peer", "limit"];
-        let foreign = foreign.into_iter().filter(|name| !own.contains(name)).map(str::to_owned);
+        // Consul's own scripts send this one without effect.
+        let is_tolerated =
+            |name: &str| (method.as_str(), pattern, name) == ("GET", "/v1/config/", "passing");
+        let foreign = foreign.into_iter().filter(|name| !own.contains(name) && !is_tolerated(name));
+        let foreign = foreign.map(str::to_owned);
         let misspelled = own.iter().filter(|name| name.len() > 2).map(|name| format!("{name}x"));
         let unknown = (method != "GET").then(|| "zzyzx".to_owned());
         for name in foreign.chain(misspelled).chain(unknown) {

@@ -357,7 +357,8 @@ fn a_restore_that_would_lock_out_an_agent_is_refused() {
     assert_eq!(server.get("kv/later")[0]["Key"], "later");
 
     delete(&server, &old);
-    let bystander = server.token(r#"node_prefix "" { policy = "write" }"#);
+    // A token for all nodes would be kept as long as the server has not shown its own token.
+    let bystander = server.token(rules);
     assert_eq!(restore(&server, "&keep-agent-tokens", &snapshot), "token");
     assert_eq!([&old, &new, &bystander].map(|it| own(&server, it).status), [403, 200, 403]);
     let node = json!({"Node": "worker", "Address": "127.0.0.1", "SkipNodeUpdate": true});
