@@ -78,7 +78,14 @@ fn is_refusal(error: &client::Error) -> bool {
     match error {
         client::Error::Connect { .. } => true,
         client::Error::Status { status, body, .. } => {
-            matches!(*status, 400 | 403 | 413 | 429) || body.contains("nothing was changed")
+            matches!(*status, 400 | 403 | 413 | 429)
+                || [
+                    "nothing was changed",
+                    "failed to decompress snapshot",
+                    "failed to read snapshot file",
+                ]
+                .iter()
+                .any(|it| body.contains(it))
         }
         _ => false,
     }

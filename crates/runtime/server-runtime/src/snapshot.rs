@@ -132,7 +132,7 @@ async fn restore(
     let opened = thread.run(move || archive::read_within(pieces, limits).inspect(report)).await;
     let opened = match opened.map_err(|error| failed(error.to_string()))? {
         Err(ArchiveError::State(SnapshotError::OutOfMemory(_))) => Err(no_space()),
-        opened => opened.map_err(|error| failed(format!("{error}; nothing was changed"))),
+        opened => opened.map_err(|error| failed(error.to_string())),
     }?;
     for (name, row) in opened.inventory.rows.iter().filter(|(_, row)| row.is_left_out) {
         tracing::warn!(
