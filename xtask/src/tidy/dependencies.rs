@@ -46,6 +46,7 @@ const PURE: &[&str] = &[
     "filter",
     "gossip",
     "hcl",
+    "json-encoder",
     "jwt",
     "lenient",
     "mesh-effects",

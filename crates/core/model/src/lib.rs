@@ -110,7 +110,8 @@ pub use intention::{
     InvalidName, WILDCARD, qualified_name, same_name, split_name,
 };
 pub use intention_policy::{IntentionDecision, IntentionPolicy, MatchingIntentions};
-pub use json::{Blob, Json, json_items, to_json, to_value, write_json};
+pub use json::{Blob, Json, json_items, to_json, to_value};
+pub use json_encoder::write as write_json;
 pub use kv::{
     KvChange, KvCopy, KvEntry, KvPosition, KvSince, KvVerb, MoveIntoItself, TimedKvEntry,
 };

@@ -13,7 +13,7 @@
 //! large one therefore fails as too large, and the caller repeats the read on another thread.
 
 use std::collections::HashMap;
-use std::hash::{BuildHasher, RandomState};
+use std::hash::BuildHasher;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -21,6 +21,7 @@ use std::time::Duration;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use bounded_cache::{KEY_BYTES_MAX, key_bytes};
 use bytes::Bytes;
+use foldhash::quality::RandomState;
 use model::{CheckServiceNode, ErrorReason};
 use parking_lot::{Mutex, RwLock};
 use state::{View, Watches, weight};
@@ -33,7 +34,8 @@ use crate::views::{Feeds, hash};
 
 const SHARDS: usize = 16;
 
-type Shard = RwLock<HashMap<ReadKey, Arc<Slot>>>;
+/// Part of the cache. It is small, so colliding keys do little harm, and a fast hash is enough.
+type Shard = RwLock<HashMap<ReadKey, Arc<Slot>, RandomState>>;
 
 /// Identity of a read: equal reads share a response.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -157,7 +159,7 @@ impl ResultCache {
             result_bytes_max: usize::MAX,
             is_brief: || false,
             shards: Default::default(),
-            hasher: RandomState::new(),
+            hasher: RandomState::default(),
             bytes: Arc::default(),
             swept_at: AtomicU64::new(0),
             feeds: Feeds::new(usize::MAX),
