@@ -1,6 +1,7 @@
 //! Conversion of catalog rows to responses.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use model::{CheckServiceNode, Node, NodeService, QueryExecution};
 use rand::Rng;
@@ -55,11 +56,11 @@ pub fn node(context: Context<'_>, datacenter: &str, node: Option<&Node>) -> Draf
         let data = address.and_then(|address| {
             address_data(&address, record_type).or_else(|| host_data(&address))
         });
-        draft.groups.extend(data.map(|data| Group::from(zone.own(ttl, data))));
+        draft.groups.extend(data.map(|data| Group::of(zone.own(ttl, data))));
     }
     let meta = node_meta(node).map(|text| zone.own(ttl, Data::Txt(text)));
     if matches!(record_type, RecordType::Txt | RecordType::Any) {
-        draft.groups.extend(meta.map(Group::from));
+        draft.groups.extend(meta.map(Group::of));
     } else if context.settings.additional_node_meta {
         draft.additional.extend(meta);
     }
@@ -99,13 +100,13 @@ pub fn servers(context: Context<'_>, rows: &[CheckServiceNode], rng: &mut impl R
     let groups: Vec<Group> = groups.take(NAME_SERVERS_MAX).collect();
     let mut draft = Draft::empty(context, Rcode::NoError);
     if context.question.record_type == RecordType::Soa {
-        draft.groups.push(Group::from(soa(context)));
+        draft.groups.push(Group::of(soa(context)));
         for group in groups {
             draft.authority.push(group.answer);
             draft.additional.extend(group.extras);
         }
     } else {
-        draft.groups = groups;
+        draft.groups.extend(groups.into_iter().map(Arc::new));
     }
     draft
 }

@@ -24,9 +24,9 @@ pub struct Choices {
     /// True if the service has at least one instance.
     exists: bool,
     /// Distinct records, in the order of the rows.
-    groups: Vec<Group>,
+    groups: Vec<Arc<Group>>,
     /// Hostnames. If no instance has an address of the requested family, one of them is returned.
-    hosts: Vec<Group>,
+    hosts: Vec<Arc<Group>>,
     /// Maximum number of records in a response.
     limit: usize,
 }
@@ -112,7 +112,7 @@ impl Choices {
     #[must_use]
     pub fn some(&self, context: Context<'_>, rng: &mut impl Rng) -> Draft {
         let chosen = index::sample(rng, self.groups.len(), self.wanted(context));
-        let groups = chosen.iter().map(|at| self.groups[at].clone()).collect();
+        let groups = chosen.iter().map(|at| Arc::clone(&self.groups[at])).collect();
         self.answer(context, groups, self.hosts.choose(rng))
     }
 
@@ -125,7 +125,12 @@ impl Choices {
         answers_wanted(context).min(self.limit).min(self.groups.len())
     }
 
-    fn answer(&self, context: Context<'_>, mut groups: Vec<Group>, host: Option<&Group>) -> Draft {
+    fn answer(
+        &self,
+        context: Context<'_>,
+        mut groups: Vec<Arc<Group>>,
+        host: Option<&Arc<Group>>,
+    ) -> Draft {
         if !self.exists {
             return Draft::no_such_name(context);
         }
@@ -154,11 +159,11 @@ fn addresses<'r>(
     zone: &Zone<'_>,
     rows: impl Iterator<Item = &'r CheckServiceNode>,
     ttl: u32,
-) -> (Vec<Group>, Vec<Group>) {
+) -> (Vec<Arc<Group>>, Vec<Arc<Group>>) {
     let mut seen = HashSet::new();
     let mut found = Vec::new();
     let mut hosts = Vec::new();
-    let group = |data| Group::from(zone.own(ttl, data));
+    let group = |data| Group::of(zone.own(ttl, data));
     for address in rows.filter_map(|row| instance_address(zone, row)) {
         match (address_data(&address, zone.record_type), &address) {
             (Some(data), Address::Ip(ip)) if seen.insert(*ip) => found.push(group(data)),
@@ -187,7 +192,7 @@ fn instances<'r>(
     zone: &Zone<'_>,
     rows: impl Iterator<Item = &'r CheckServiceNode>,
     ttl: u32,
-) -> Vec<Group> {
+) -> Vec<Arc<Group>> {
     let mut seen = HashSet::new();
     let distinct = rows.filter(|row| {
         let service = &*row.service;
@@ -201,7 +206,7 @@ fn instances<'r>(
     let group = |row: &'r CheckServiceNode| {
         let of_node = metadata.entry(&*row.node.node);
         let shared = of_node.or_insert_with(|| meta_records(zone, &row.node, ttl)).clone();
-        Some(Group { shared, ..srv_group(zone, row, ttl)? })
+        Some(Arc::new(Group { shared, ..srv_group(zone, row, ttl)? }))
     };
     distinct.filter_map(group).collect()
 }

@@ -89,13 +89,13 @@ pub struct Group {
     pub shared: Option<Arc<[Record]>>,
 }
 
-impl From<Record> for Group {
-    fn from(answer: Record) -> Self {
-        Self { answer, extras: Vec::new(), shared: None }
-    }
-}
-
 impl Group {
+    /// Creates a group without additional records.
+    #[must_use]
+    pub fn of(answer: Record) -> Arc<Self> {
+        Arc::new(Self { answer, extras: Vec::new(), shared: None })
+    }
+
     /// Returns all additional records.
     pub(crate) fn additional(&self) -> impl Iterator<Item = &Record> {
         self.extras.iter().chain(self.shared.as_deref().unwrap_or_default())
@@ -115,8 +115,8 @@ pub struct Draft {
     pub is_limited: bool,
     /// Respond with an OPT record if the request has one.
     pub echoes_edns: bool,
-    /// Answers in order of preference.
-    pub groups: Vec<Group>,
+    /// Answers in order of preference. Responses about the same rows share them.
+    pub groups: Vec<Arc<Group>>,
     /// Records of the authority section.
     pub authority: Vec<Record>,
     /// Additional records that do not belong to a single answer.
@@ -193,7 +193,7 @@ impl Draft {
     }
 
     pub(crate) fn push(&mut self, owner: Owner, ttl: u32, data: Data) {
-        self.groups.push(Record { owner, ttl, data }.into());
+        self.groups.push(Group::of(Record { owner, ttl, data }));
     }
 }
 

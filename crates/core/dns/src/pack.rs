@@ -4,6 +4,8 @@
 //! even one answer fits with its additional records, one answer is sent with those that fit. If no
 //! answer fits, the response has none and sets TC.
 
+use std::sync::Arc;
+
 use crate::context::{Context, Transport};
 use crate::draft::{Draft, Group, Record};
 use crate::limits::{RECORD_BYTES_MIN, TCP_BYTES_MAX, UDP_BYTES_MAX, UDP_BYTES_PLAIN};
@@ -124,7 +126,7 @@ impl<'a> Packer<'a> {
 
     /// Encodes as many answers as fit, if there are no additional or authority records. Returns
     /// `None` if there are, or if not even one answer fits.
-    fn plain(&self, groups: &[Group], is_cut: bool) -> Option<Vec<u8>> {
+    fn plain(&self, groups: &[Arc<Group>], is_cut: bool) -> Option<Vec<u8>> {
         let has_more = !self.draft.authority.is_empty() || !self.draft.additional.is_empty();
         if has_more || groups.iter().any(|group| group.additional().next().is_some()) {
             return None;
@@ -146,7 +148,7 @@ impl<'a> Packer<'a> {
     /// `needs_extras` is set.
     fn build(
         &self,
-        groups: &[Group],
+        groups: &[Arc<Group>],
         needs_extras: bool,
         is_truncated: bool,
     ) -> Result<Vec<u8>, Full> {
@@ -155,7 +157,7 @@ impl<'a> Packer<'a> {
             writer.record(&group.answer)?;
         }
         let authority = add_extras(&mut writer, self.draft.authority.iter(), needs_extras)?;
-        let extras = groups.iter().flat_map(Group::additional).chain(&self.draft.additional);
+        let extras = groups.iter().flat_map(|it| it.additional()).chain(&self.draft.additional);
         let additional =
             add_extras(&mut writer, extras, needs_extras)? + u16::from(!self.opt.is_empty());
         let counts = [groups.len() as u16, authority, additional];

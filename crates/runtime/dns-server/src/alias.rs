@@ -5,6 +5,8 @@
 //! `system_resolver`. Only the requested address family is resolved, whereas Consul 1.8.7 adds
 //! every family it finds.
 
+use std::sync::Arc;
+
 use budget::{Class, Flow, Reservation};
 use dns::{Context, Data, Draft, Group, Name, Owner, Plan, Question, Record, RecordType};
 use futures::future::join_all;
@@ -30,13 +32,12 @@ impl Resolver<'_> {
             });
         if let Some((at, name)) = alias {
             let found = self.resolve(context, name, &mut held).await;
-            let groups = found.into_iter().map(Group::from);
+            let groups = found.into_iter().map(Group::of);
             draft.groups.splice(at + 1..at + 1, groups);
         }
-        let unresolved = draft
-            .groups
-            .iter_mut()
-            .filter_map(|group| Some((unresolved_target(group)?.clone(), &mut group.extras)));
+        let unresolved = draft.groups.iter_mut().filter_map(|group| {
+            Some((unresolved_target(group)?.clone(), &mut Arc::make_mut(group).extras))
+        });
         let resolving = unresolved.take(TARGETS_MAX).map(|(target, extras)| async {
             let mut held = Vec::new();
             extras.splice(0..0, self.resolve(context, target, &mut held).await);
@@ -95,7 +96,7 @@ impl Resolver<'_> {
                 return answer.map(|answer| read_addresses(&answer)).unwrap_or_default();
             }
         };
-        let answers = draft.into_iter().flat_map(|draft| draft.groups).map(|group| group.answer);
+        let answers = draft.into_iter().flat_map(|draft| draft.groups).map(|it| it.answer.clone());
         let addresses = answers
             .filter(|record| matches!(record.data, Data::A(_) | Data::Aaaa(_) | Data::Cname(_)));
         addresses.map(|record| Record { owner: Owner::Name(name.clone()), ..record }).collect()

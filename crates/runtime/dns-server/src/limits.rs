@@ -46,6 +46,10 @@ pub const TARGETS_MAX: usize = 16;
 /// Maximum memory of the cached service records, in bytes: about 200,000 addresses.
 pub const CHOICES_BYTES_MAX: usize = 32 << 20;
 
+/// Maximum number of names and types with cached records. Those of deleted services stay until others
+/// displace them.
+pub const CHOICES_MAX: usize = 8192;
+
 /// Maximum number of requests that wait for recursors; further ones fail. Each can hold a socket.
 /// It is below [`UDP_WAITING_MAX`], so that lookups in the catalog continue.
 pub const RECURSIONS_MAX: usize = 2048;

@@ -7,7 +7,7 @@ use bounded_cache::{BoundedCache, key_bytes};
 use dns::{Choices, Context, Name, RecordType};
 use model::CheckServiceNode;
 
-use super::limits::CHOICES_BYTES_MAX;
+use super::limits::{CHOICES_BYTES_MAX, CHOICES_MAX};
 use super::nearby::{self, Nearby};
 
 type Rows = Vec<CheckServiceNode>;
@@ -19,7 +19,8 @@ pub(super) struct ShuffleCache(BoundedCache<(Name, RecordType, bool), Entry>);
 
 impl Default for ShuffleCache {
     fn default() -> Self {
-        Self(BoundedCache::weighted(CHOICES_BYTES_MAX, |(.., bytes)| *bytes))
+        let weight = |(.., bytes): &Entry| (*bytes).max(CHOICES_BYTES_MAX / CHOICES_MAX);
+        Self(BoundedCache::weighted(CHOICES_BYTES_MAX, weight))
     }
 }
 
@@ -109,6 +110,21 @@ mod tests {
         let before = cache.0.weight();
         lookup(&asked("api.service.consul"), &rows(5));
         assert_eq!(cache.0.weight(), before);
+    }
+
+    #[test]
+    fn the_records_of_short_lived_services_do_not_accumulate() {
+        let (cache, settings) = (ShuffleCache::default(), &DnsSettings::default());
+        let lookup = |number: usize| {
+            let question = &asked(&format!("job-{number}.service.consul"));
+            let transport = Transport::Udp;
+            let context = Context { question, settings, client: None, transport, unix_seconds: 0 };
+            let rows = rows(1);
+            Arc::downgrade(&cache.of(context, "", &Arc::clone(&rows), None))
+        };
+        let all = Vec::from_iter((0..3 * CHOICES_MAX).map(lookup));
+        let kept = all.iter().filter(|choices| choices.strong_count() > 0).count();
+        assert!((CHOICES_MAX / 2..=CHOICES_MAX).contains(&kept), "{kept}");
     }
 
     #[test]
