@@ -1,7 +1,10 @@
-//! Growth of reads: a small answer visits at most twice as many rows in a state that is ten times
-//! as large. Rows are counted, so the test needs no clock.
+//! Growth of reads and writes: a small one visits at most twice as many rows in a state that is ten
+//! times as large. Rows are counted, so the test needs no clock.
 
-use model::{AclToken, ConfigEntry, EntryKind, IntentionSide, TextMap, Token, TxnRead};
+use model::{
+    AclToken, Blob, ConfigEntry, EntryKind, IntentionSide, KvVerb, TextMap, Token, TxnRead,
+    VirtualIpChange,
+};
 use serde_json::json;
 use server::acl::{AclQuery, Caller};
 use server::endpoint::evaluate_page;
@@ -11,7 +14,7 @@ use server::request::{
 };
 use state::{AclCommand, Command};
 
-use crate::common::{Fixture, get, health, keys, list};
+use crate::common::{Fixture, get, health, keys, kv, list};
 use crate::permitted_requests::from;
 
 fn id(number: usize) -> String {
@@ -224,25 +227,61 @@ fn small_answers_cost_the_same_in_a_larger_state() {
     }
 }
 
-#[test]
-fn a_config_entry_is_validated_without_the_entries_of_other_services() {
-    let put = |kind, name: &str, fields| -> Write {
-        let entry = ConfigEntry::from_fields(kind, name, &fields).expect("valid");
-        MeshWrite::PutEntry { entry, cas: None }.into()
+fn put_entry(kind: EntryKind, name: &str, fields: &serde_json::Value) -> Write {
+    let entry = ConfigEntry::from_fields(kind, name, fields).expect("valid");
+    MeshWrite::PutEntry { entry, cas: None }.into()
+}
+
+fn small_writes() -> Vec<Write> {
+    let register = |service| {
+        Write::Register(from(json!({"Node": "new", "Address": "10.0.0.1", "Service": service})))
     };
-    let [small, large] = [20, 200].map(|size| {
+    let proxy = json!({"DestinationServiceName": "meshed"});
+    let addresses = VirtualIpChange {
+        service: "s0002".into(),
+        addresses: ["10.9.9.9".to_owned()].into(),
+        taken_from: [].into(),
+    };
+    let query = json!({"ID": id(9999), "Name": "new", "Service": {"Service": "new"}});
+    let intention = json!({"SourceName": "web", "DestinationName": "called", "Action": "allow"});
+    let kind = EntryKind::ServiceDefaults;
+    vec![
+        register(json!({"Service": "all", "Tags": ["new"]})),
+        register(json!({"Service": "proxy", "Kind": "connect-proxy", "Port": 1, "Proxy": proxy})),
+        put_entry(kind, "s0001", &json!({"MaxInboundConnections": 5})),
+        put_entry(kind, "new", &json!({"Protocol": "http"})),
+        MeshWrite::DeleteEntry { kind, name: "new".to_owned(), cas: None }.into(),
+        MeshWrite::PutIntention(from(intention)).into(),
+        MeshWrite::DeleteIntention { id: id(3) }.into(),
+        MeshWrite::AssignVirtualIps(addresses).into(),
+        Write::PreparedQuery(Box::new(QueryChange::Create(from(query)))),
+        Write::SessionCreate(from(json!({"ID": id(9999), "Node": "n0001"}))),
+        Write::SessionDestroy(id(9999).as_str().into()),
+        kv(KvVerb::Set, "a/new/key", Blob::default(), 0),
+        kv(KvVerb::DeleteTree, "a/new/", Blob::default(), 0),
+        Write::Deregister(from(json!({"Node": "n0008", "ServiceID": "all"}))),
+        Write::Deregister(from(json!({"Node": "n0009"}))),
+    ]
+}
+
+#[test]
+fn small_writes_cost_the_same_in_a_larger_state() {
+    let mut states = [20, 200].map(|size| {
         let mut fixture = state(size);
         for number in 0..size {
             let redirect = json!({"Redirect": {"Service": format!("s{number:04}")}});
-            fixture
-                .write(&put(EntryKind::ServiceResolver, &format!("r{number}"), redirect))
-                .expect("valid");
+            let write = put_entry(EntryKind::ServiceResolver, &format!("r{number}"), &redirect);
+            fixture.write(&write).expect("valid");
         }
-        let start = state::visited_rows();
         fixture
-            .write(&put(EntryKind::ServiceDefaults, "s0001", json!({"MaxInboundConnections": 5})))
-            .expect("valid");
-        state::visited_rows() - start
     });
-    assert!(large <= 2 * small, "{small} and {large} rows");
+    for write in small_writes() {
+        let [small, large] = states.each_mut().map(|fixture| {
+            let (start, index) = (state::visited_rows(), fixture.index);
+            fixture.answer(&write).expect("valid");
+            assert!(fixture.index > index, "no command for {write:?}");
+            state::visited_rows() - start
+        });
+        assert!(large <= 2 * small, "{small} and {large} rows for {write:?}");
+    }
 }

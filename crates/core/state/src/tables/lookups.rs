@@ -4,7 +4,9 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
-use model::{ConfigEntry, EntryKind, Node, NodeName, NodeService, ServiceId, ServiceName};
+use model::{
+    ConfigEntry, EntryKind, Node, NodeName, NodeService, ServiceId, ServiceName, VirtualIps,
+};
 
 use super::census::Census;
 use crate::key::{Bytes, key};
@@ -31,6 +33,8 @@ pub(crate) struct Lookups {
     pub(crate) intention_ids: Tree<EntryName>,
     /// Routers, splitters and resolvers by the service that they lead to, their name and their kind.
     pub(crate) route_targets: Tree<EntryName>,
+    /// Services by their allocated and assigned virtual addresses, and their name.
+    pub(crate) virtual_addresses: Tree<EntryName>,
 }
 
 /// Node and ID of an instance.
@@ -46,7 +50,7 @@ pub(crate) struct Spelling {
     pub(crate) tags: Arc<OnceLock<Vec<String>>>,
 }
 
-/// Name of a config entry.
+/// Name of a config entry or a service.
 #[derive(Clone)]
 pub(crate) struct EntryName(pub(crate) ServiceName);
 
@@ -183,6 +187,21 @@ impl Lookups {
         replace_keys(&mut self.intention_ids, &entry_name, ids, changes);
     }
 
+    /// Records that the virtual addresses of a service have changed.
+    pub(super) fn replace_virtual_ips(
+        &mut self,
+        service: &ServiceName,
+        versions: [Option<&VirtualIps>; 2],
+        changes: &mut Changes,
+    ) {
+        let keys = versions.map(|it| {
+            let allocated = it.and_then(|it| it.allocated).map(|it| it.to_string());
+            let all = it.into_iter().flat_map(|it| &it.manual).chain(&allocated);
+            all.map(|address| key([address, service])).collect()
+        });
+        replace_keys(&mut self.virtual_addresses, &EntryName(service.clone()), keys, changes);
+    }
+
     /// Returns the keys of all trees, with the numbers of instances.
     #[cfg(test)]
     pub(crate) fn dump(&self) -> String {
@@ -199,6 +218,7 @@ impl Lookups {
             keys(&self.intention_sources),
             keys(&self.intention_ids),
             keys(&self.route_targets),
+            keys(&self.virtual_addresses),
         ]
         .concat()
     }
@@ -214,6 +234,7 @@ impl Lookups {
             intention_sources,
             intention_ids,
             route_targets,
+            virtual_addresses,
         } = self;
         census.touch_all(changes);
         node_meta.touch_all(changes);
@@ -223,5 +244,6 @@ impl Lookups {
         intention_sources.touch_all(changes);
         intention_ids.touch_all(changes);
         route_targets.touch_all(changes);
+        virtual_addresses.touch_all(changes);
     }
 }

@@ -1,7 +1,7 @@
 //! Virtual addresses: one for each service with mesh endpoints or config entries, and those
 //! assigned by users.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
@@ -34,14 +34,10 @@ impl Tables {
             && ADDRESSED_KINDS.iter().any(|kind| self.config_entry(*kind, service).is_some())
     }
 
-    /// Returns all allocated and assigned addresses.
-    fn taken_virtual_ips(&self) -> HashSet<Ipv4Addr> {
-        self.virtual_ips
-            .iter()
-            .flat_map(|it| {
-                it.manual.iter().filter_map(|text| text.parse().ok()).chain(it.allocated)
-            })
-            .collect()
+    /// Returns the rows that have an address, as an allocated or an assigned one.
+    fn with_virtual_ip(&self, address: &str) -> impl Iterator<Item = &Arc<VirtualIps>> {
+        let services = self.lookups.virtual_addresses.prefix(&key([address]));
+        services.filter_map(|it| self.virtual_ips_of(&it.0))
     }
 
     /// Returns the virtual addresses of a service.
@@ -55,12 +51,10 @@ impl Tables {
         service: &str,
         addresses: &BTreeSet<String>,
     ) -> BTreeSet<ServiceName> {
-        let others =
-            self.virtual_ips.iter().filter(|other| !other.service.eq_ignore_ascii_case(service));
-        others
-            .filter(|other| !other.manual.is_disjoint(addresses))
-            .map(|other| other.service.clone())
-            .collect()
+        let rows = addresses.iter().flat_map(|address| {
+            self.with_virtual_ip(address).filter(|it| it.manual.contains(address))
+        });
+        rows.map(|it| it.service.clone()).filter(|it| !it.eq_ignore_ascii_case(service)).collect()
     }
 }
 
@@ -77,11 +71,6 @@ fn preferred(service: &str) -> u32 {
 }
 
 impl Draft {
-    /// Returns the virtual address of a service, and allocates one if necessary.
-    pub(crate) fn allocate_virtual_ip(&mut self, index: u64, service: &ServiceName) -> Ipv4Addr {
-        self.allocate_among(index, service, &mut None)
-    }
-
     /// Allocates or releases the address of a service after a change of one of its config entries.
     pub(super) fn update_virtual_ip(&mut self, index: u64, kind: EntryKind, service: &str) {
         if self.tables.level < Level::BASELINE || !ADDRESSED_KINDS.contains(&kind) {
@@ -101,31 +90,24 @@ impl Draft {
             return;
         }
         let entries = self.tables.config_entries.clone();
-        let mut taken = None;
         for entry in entries.iter() {
             if self.tables.is_configured(&entry.name) {
-                self.allocate_among(index, &entry.name.as_str().into(), &mut taken);
+                self.allocate_virtual_ip(index, &entry.name.as_str().into());
             }
         }
     }
 
-    /// Like [`Self::allocate_virtual_ip`]. `taken` caches the addresses in use between calls.
-    fn allocate_among(
-        &mut self,
-        index: u64,
-        service: &ServiceName,
-        taken: &mut Option<HashSet<Ipv4Addr>>,
-    ) -> Ipv4Addr {
+    /// Returns the virtual address of a service, and allocates one if necessary.
+    pub(crate) fn allocate_virtual_ip(&mut self, index: u64, service: &ServiceName) -> Ipv4Addr {
         let existing = self.tables.virtual_ips_of(service);
         if let Some(allocated) = existing.and_then(|existing| existing.allocated) {
             return allocated;
         }
         let existing = existing.map(|existing| VirtualIps::clone(existing)).unwrap_or_default();
-        let candidates =
-            (0..COUNT).map(|step| FIRST + preferred(service).wrapping_add(step) % COUNT);
-        // Collected once, because names can be chosen so that all their addresses collide.
-        let taken = taken.get_or_insert_with(|| self.tables.taken_virtual_ips());
-        let free = candidates.map(Ipv4Addr::from).find(|address| taken.insert(*address));
+        let start = preferred(service);
+        let mut candidates = (0..COUNT).map(|step| Ipv4Addr::from(FIRST + (start + step) % COUNT));
+        let free =
+            candidates.find(|it| self.tables.with_virtual_ip(&it.to_string()).next().is_none());
         let address = free.unwrap_or(Ipv4Addr::from(FIRST));
         self.insert_virtual_ips(VirtualIps {
             service: service.clone(),
@@ -175,7 +157,13 @@ impl Draft {
 
     fn keep_or_remove(&mut self, addresses: VirtualIps) {
         if addresses.allocated.is_none() && addresses.manual.is_empty() {
-            self.tables.virtual_ips.remove(&key([&addresses.service]), &mut self.changes);
+            let old = self.tables.virtual_ips.remove(&key([&addresses.service]), &mut self.changes);
+            let versions = [old.as_deref(), None];
+            self.tables.lookups.replace_virtual_ips(
+                &addresses.service,
+                versions,
+                &mut self.changes,
+            );
         } else {
             self.insert_virtual_ips(addresses);
         }
@@ -183,8 +171,10 @@ impl Draft {
 
     /// Adds virtual addresses to their tree. Indexes do not change.
     pub(crate) fn insert_virtual_ips(&mut self, addresses: VirtualIps) {
-        let key = key([&addresses.service]);
-        self.tables.virtual_ips.insert(&key, Arc::new(addresses), &mut self.changes);
+        let (key, new) = (key([&addresses.service]), Arc::new(addresses));
+        let old = self.tables.virtual_ips.insert(&key, Arc::clone(&new), &mut self.changes);
+        let versions = [old.as_deref(), Some(&*new)];
+        self.tables.lookups.replace_virtual_ips(&new.service, versions, &mut self.changes);
     }
 }
 
@@ -205,6 +195,24 @@ mod tests {
         draft.release_virtual_ip(3, &names[7]);
         assert!(draft.tables.virtual_ips_of(&names[7]).is_none());
         assert_eq!(draft.allocate_virtual_ip(4, &names[7]), before);
+    }
+
+    #[test]
+    fn an_address_in_use_is_skipped_until_it_is_free() {
+        let name = ServiceName::from("web");
+        let first = Draft::default().allocate_virtual_ip(1, &name);
+        let [second, third] = [1, 2].map(|step| Ipv4Addr::from(u32::from(first) + step));
+        let mut draft = Draft::default();
+        let manual = BTreeSet::from([first.to_string()]);
+        draft.insert_virtual_ips(VirtualIps { service: "a".into(), allocated: None, manual });
+        let allocated = VirtualIps { allocated: Some(second), ..VirtualIps::default() };
+        draft.insert_virtual_ips(VirtualIps { service: "b".into(), ..allocated });
+        assert_eq!(draft.allocate_virtual_ip(1, &name), third);
+        assert!(draft.tables.holders("c", &BTreeSet::from([second.to_string()])).is_empty());
+        for released in ["web", "B"] {
+            draft.release_virtual_ip(2, released);
+        }
+        assert_eq!(draft.allocate_virtual_ip(3, &name), second);
     }
 
     #[test]
