@@ -28,6 +28,8 @@ pub enum Unit {
     Bytes,
     /// Percentage of failures.
     Percent,
+    /// Number of events.
+    Count,
 }
 
 impl Unit {
@@ -43,6 +45,7 @@ impl Unit {
             Self::CpuMicros => "µs/request",
             Self::Bytes => "bytes",
             Self::Percent => "%",
+            Self::Count => "count",
         }
     }
 

@@ -122,6 +122,8 @@ macro_rules! work {
 const MANY_CONNECTIONS: &str = "limits { http_max_conns_per_client = 15000 }";
 /// Setting for the service mesh and its gRPC port, which is closed by default.
 const MESH: &str = "connect { enabled = true } ports { grpc = 8502 }";
+/// Setting for metrics that count since the start.
+const PROMETHEUS: &str = r#"telemetry { prometheus_retention_time = "1h" }"#;
 /// Setting for the rows of the keyring.
 const GOSSIP_KEY: &str = "encrypt = \"AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=\"";
 /// Setting that the operator makes by default. Consul does not have it.
@@ -283,7 +285,7 @@ pub const GROUPS: &[Group] = &[
     Group {
         servers: 3,
         has_acls: false,
-        settings: &[MESH],
+        settings: &[MESH, PROMETHEUS],
         schedule: Schedule::Once,
         workloads: &[work!(Mesh, "xds", proxies::run)],
     },

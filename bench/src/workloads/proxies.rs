@@ -1,5 +1,5 @@
-//! 10,000 proxies that get their configuration from the leader of three servers, and an intention
-//! that concerns all of them. The workload fails if that causes an election.
+//! 10,000 proxies that get their configuration from the leader of three servers, and intentions that
+//! concern a few and all of them. The workload fails if that causes an election.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -9,18 +9,21 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use load::{Connection, ProxyStream};
+use model::WILDCARD;
 use serde_json::json;
-use tokio::sync::Barrier;
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use xds::Kind;
 use xds::discovery::DeltaDiscoveryResponse;
 
 use super::WorkloadSettings;
 use super::catalog::in_parts;
+use super::changing_service::put;
 use crate::cluster::Cluster;
 use crate::metric::{Metric, Metrics, Unit};
+use crate::program::Program;
 use crate::side::Side;
-use crate::summary::counted;
+use crate::summary::{counted, grouped};
 
 const PROXIES: usize = 10_000;
 /// Number of services, with the same number of proxies each.
@@ -31,6 +34,8 @@ const FILTER: &str = "intentions-tcp";
 pub(super) const CONNECTING_MAX: usize = 64;
 /// Timeout for the registrations to reach the catalog.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(180);
+/// Time after a change in which the work for other proxies also counts.
+const SETTLE: Duration = Duration::from_millis(500);
 /// Interval at which a follower is asked for its last heartbeat.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -56,58 +61,73 @@ pub(super) async fn run(cluster: &mut Cluster, settings: WorkloadSettings) -> Re
     let term = raft_statistic(&mut control, "term").await?;
     let before = server.memory_mb()?;
     let started = Instant::now();
-    let (ready, permits) =
-        (Arc::new(Barrier::new(count + 1)), Arc::new(tokio::sync::Semaphore::new(CONNECTING_MAX)));
-    let mut proxies = JoinSet::new();
-    for number in 0..count {
-        let (ready, permits) = (Arc::clone(&ready), Arc::clone(&permits));
-        proxies.spawn(async move {
-            let permit = permits.acquire_owned().await?;
-            let opened = configured(agent, number).await;
-            drop(permit);
-            ready.wait().await;
-            let mut stream = opened?;
-            while stream.next().await?.type_url != Kind::Filter.type_url() {}
-            anyhow::Ok((Instant::now(), stream))
-        });
-    }
-    ready.wait().await;
+    let permits = Arc::new(Semaphore::new(CONNECTING_MAX));
+    let opening = JoinSet::from_iter((0..count).map(|number| {
+        let permits = Arc::clone(&permits);
+        async move {
+            let _permit = permits.acquire().await?;
+            Ok((service(number), configured(agent, number).await?))
+        }
+    }));
+    let mut proxies = opening.join_all().await.into_iter().collect::<Result<Vec<_>>>()?;
     let connected = started.elapsed().as_secs_f64();
-    let (memory, cpu) = (server.memory_mb()? - before, server.cpu_seconds()?);
+    let mut metrics = vec![
+        Metric::new("time until all have their configuration", Unit::Seconds, connected),
+        Metric::new("added memory", Unit::Mb, server.memory_mb()? - before),
+    ];
+    tokio::time::sleep(SETTLE).await;
+    metrics.extend(deny(server, &mut proxies, &service(0)).await?);
     let heartbeats = HeartbeatMonitor::start(follower.http());
-    let changed = Instant::now();
-    let path = "/v1/connect/intentions/exact?source=*&destination=*";
-    let response = control.request("PUT", path, br#"{"Action": "deny"}"#).await?;
-    ensure!(
-        response.status == 200,
-        "the intention was refused: {}",
-        String::from_utf8_lossy(&response.body)
-    );
-    let (mut last, mut streams) = (changed, Vec::new());
-    while let Some(proxy) = proxies.join_next().await {
-        let (received, stream) = proxy??;
-        last = last.max(received);
-        streams.push(stream);
-    }
-    let cpu = server.cpu_seconds()? - cpu;
-    let heartbeat_gap = heartbeats.longest_gap_ms()?;
+    metrics.extend(deny(server, &mut proxies, WILDCARD).await?);
+    let gap = heartbeats.longest_gap_ms()?;
+    metrics.push(Metric::new("longest time between heartbeats", Unit::Ms, gap));
     ensure!(raft_statistic(&mut control, "term").await? == term, "the proxies caused an election");
-    let name = counted(count, "xDS stream");
-    Ok(vec![
-        Metric::new(
-            format!("{name}: time until all have their configuration"),
-            Unit::Seconds,
-            connected,
-        ),
-        Metric::new(format!("{name}: added memory"), Unit::Mb, memory),
-        Metric::new(
-            format!("{name}: time until the last one has an intention"),
-            Unit::Seconds,
-            (last - changed).as_secs_f64(),
-        ),
-        Metric::new(format!("{name}: CPU time for an intention"), Unit::Seconds, cpu),
-        Metric::new(format!("{name}: longest time between heartbeats"), Unit::Ms, heartbeat_gap),
+    for metric in &mut metrics {
+        metric.name = format!("{}: {}", counted(count, "xDS stream"), metric.name);
+    }
+    Ok(metrics)
+}
+
+/// Creates an intention, and waits until the proxies of its destination have it. Each stream comes
+/// with the name of its service.
+async fn deny(
+    server: &Program,
+    proxies: &mut Vec<(String, ProxyStream)>,
+    destination: &str,
+) -> Result<[Metric; 3]> {
+    let is_for_all = destination == WILDCARD;
+    let concerned = proxies.extract_if(.., |(service, _)| is_for_all || service == destination);
+    let waiting = JoinSet::from_iter(concerned.map(|(service, mut stream)| async move {
+        while stream.next().await?.type_url != Kind::Filter.type_url() {}
+        anyhow::Ok((service, stream))
+    }));
+    let name = format!("an intention for {}", grouped(waiting.len()));
+    let mut control = Connection::open(server.http()).await?;
+    let queries = query_count(&mut control).await?;
+    let (cpu, changed) = (server.cpu_seconds()?, Instant::now());
+    let source = if is_for_all { WILDCARD } else { "web" };
+    let path = format!("/v1/connect/intentions/exact?source={source}&destination={destination}");
+    put(&mut control, (path, br#"{"Action": "deny"}"#.into())).await?;
+    for proxy in waiting.join_all().await {
+        proxies.push(proxy?);
+    }
+    let delay = changed.elapsed().as_secs_f64();
+    tokio::time::sleep(SETTLE).await;
+    let cpu = server.cpu_seconds()? - cpu;
+    let queries = query_count(&mut control).await? - queries;
+    Ok([
+        Metric::new(format!("{name}, time until the last one has it"), Unit::Ms, delay * 1000.0),
+        Metric::new(format!("{name}, CPU time"), Unit::CpuMillis, cpu * 1000.0),
+        Metric::new(format!("{name}, new queries"), Unit::Count, queries),
     ])
+}
+
+/// Returns the number of reads that the server has received so far.
+async fn query_count(control: &mut Connection) -> Result<f64> {
+    let response = control.request("GET", "/v1/agent/metrics?format=prometheus", b"").await?;
+    let text = String::from_utf8(response.body)?;
+    let count = text.lines().find_map(|line| line.strip_prefix("consul_rpc_query "));
+    Ok(count.context("the server reports no queries")?.parse()?)
 }
 
 /// Waits until all proxies are in the catalog, whose memory must not count as memory of the
