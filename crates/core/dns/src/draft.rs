@@ -96,9 +96,9 @@ impl Group {
         Arc::new(Self { answer, extras: Vec::new(), shared: None })
     }
 
-    /// Returns all additional records.
-    pub(crate) fn additional(&self) -> impl Iterator<Item = &Record> {
-        self.extras.iter().chain(self.shared.as_deref().unwrap_or_default())
+    /// Returns whether it has any additional record.
+    pub(crate) fn has_additional(&self) -> bool {
+        !self.extras.is_empty() || self.shared.as_deref().is_some_and(|it| !it.is_empty())
     }
 }
 

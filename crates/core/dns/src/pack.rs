@@ -1,8 +1,8 @@
 //! Encoding of responses within the size limit of the client.
 //!
-//! The response contains as many answers as fit, in order, each with its additional records. If not
-//! even one answer fits with its additional records, one answer is sent with those that fit. If no
-//! answer fits, the response has none and sets TC.
+//! A response that is too large first loses the metadata of nodes. It then contains as many answers
+//! as fit, in order, each with its addresses. If not even one answer fits with its addresses, one
+//! answer is sent with those that fit. If no answer fits, the response has none and sets TC.
 
 use std::sync::Arc;
 
@@ -29,25 +29,28 @@ pub fn pack(context: Context<'_>, draft: &Draft) -> Vec<u8> {
     if let Some(message) = packer.plain(groups, is_cut) {
         return message;
     }
-    if let Ok(message) = packer.build(groups, true, is_cut && settings.enable_truncate) {
+    if let Ok(message) = packer.build(groups, Extras::All, is_cut && settings.enable_truncate) {
         return message;
     }
-    // Binary search for the largest number of answers that fit with all their additional records.
+    // Binary search for the largest number of answers that fit with their addresses.
     let mut fits = 0;
-    let mut too_many = groups.len();
+    let mut too_many = groups.len() + 1;
     let mut best = None;
     while fits + 1 < too_many {
         let middle = fits.midpoint(too_many);
-        match packer.build(&groups[..middle], true, settings.enable_truncate) {
+        let is_truncated = settings.enable_truncate && middle < draft.groups.len();
+        match packer.build(&groups[..middle], Extras::Addresses, is_truncated) {
             Ok(message) => (fits, best) = (middle, Some(message)),
             Err(Full) => too_many = middle,
         }
     }
     let one = groups.len().min(1);
     let is_cut = is_cut || groups.len() > 1;
-    best.or_else(|| packer.build(&groups[..one], false, is_cut && settings.enable_truncate).ok())
-        .or_else(|| packer.build(&[], false, true).ok())
-        .unwrap_or_default()
+    best.or_else(|| {
+        packer.build(&groups[..one], Extras::Fitting, is_cut && settings.enable_truncate).ok()
+    })
+    .or_else(|| packer.build(&[], Extras::Fitting, true).ok())
+    .unwrap_or_default()
 }
 
 /// Returns the encoded response of another server if the client accepts its size. Otherwise returns
@@ -62,7 +65,7 @@ pub fn relay(context: Context<'_>, response: Vec<u8>) -> Vec<u8> {
     let draft = Draft { is_authoritative: false, ..Draft::empty(context, Rcode::NoError) };
     let opt = question.edns.as_ref().map(opt_record).unwrap_or_default();
     let packer = Packer { question, draft: &draft, settings, opt: &opt, bytes_max };
-    packer.build(&[], false, true).unwrap_or_default()
+    packer.build(&[], Extras::Fitting, true).unwrap_or_default()
 }
 
 /// Encodes a request to another server, with recursion desired and without an OPT record.
@@ -107,6 +110,16 @@ pub(crate) fn answers_wanted(context: Context<'_>) -> usize {
     fitting.min(plain_answers_max(context)).saturating_add(1)
 }
 
+/// Additional records of a message.
+#[derive(Clone, Copy, PartialEq)]
+enum Extras {
+    All,
+    /// All but the metadata of nodes.
+    Addresses,
+    /// Those for which there is space.
+    Fitting,
+}
+
 struct Packer<'a> {
     question: &'a Question,
     draft: &'a Draft,
@@ -128,7 +141,7 @@ impl<'a> Packer<'a> {
     /// `None` if there are, or if not even one answer fits.
     fn plain(&self, groups: &[Arc<Group>], is_cut: bool) -> Option<Vec<u8>> {
         let has_more = !self.draft.authority.is_empty() || !self.draft.additional.is_empty();
-        if has_more || groups.iter().any(|group| group.additional().next().is_some()) {
+        if has_more || groups.iter().any(|group| group.has_additional()) {
             return None;
         }
         let mut writer = self.begin();
@@ -144,20 +157,24 @@ impl<'a> Packer<'a> {
         ))
     }
 
-    /// Encodes a message with these answers. Additional records that do not fit are omitted, unless
-    /// `needs_extras` is set.
+    /// Encodes a message with these answers.
     fn build(
         &self,
         groups: &[Arc<Group>],
-        needs_extras: bool,
+        wanted: Extras,
         is_truncated: bool,
     ) -> Result<Vec<u8>, Full> {
+        let needs_extras = wanted != Extras::Fitting;
         let mut writer = self.begin();
         for group in groups {
             writer.record(&group.answer)?;
         }
         let authority = add_extras(&mut writer, self.draft.authority.iter(), needs_extras)?;
-        let extras = groups.iter().flat_map(|it| it.additional()).chain(&self.draft.additional);
+        let extras = groups.iter().flat_map(|group| {
+            let metadata = group.shared.as_deref().filter(|_| wanted == Extras::All);
+            group.extras.iter().chain(metadata.unwrap_or_default())
+        });
+        let extras = extras.chain(&self.draft.additional);
         let additional =
             add_extras(&mut writer, extras, needs_extras)? + u16::from(!self.opt.is_empty());
         let counts = [groups.len() as u16, authority, additional];

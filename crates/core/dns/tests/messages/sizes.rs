@@ -66,24 +66,19 @@ fn limits_are_settings() {
 }
 
 #[test]
-fn a_response_is_never_truncated_to_nothing() {
+fn metadata_does_not_displace_instances() {
     // Each instance has more metadata than fits into a small datagram.
     let mut catalog = Catalog::default();
     for node in ["x", "y"] {
         catalog.node(json!({"Node": node, "Address": "10.0.0.1", "Meta": {"long": "m".repeat(600), "short": "s"}}));
         catalog.service(node, json!({"ID": "m", "Service": "many", "Port": 1}), &[]);
     }
-    let answer =
-        send_request(&catalog, &DnsSettings::default(), RecordType::SRV, None, Transport::Udp);
-    assert_eq!(answer.answers.len(), 1);
-    // The address and the short text fit; the long text is omitted.
-    assert_eq!(answer.additionals.len(), 2);
     let settings = DnsSettings { enable_truncate: true, ..DnsSettings::default() };
-    assert!(
-        send_request(&catalog, &settings, RecordType::SRV, None, Transport::Udp)
-            .metadata
-            .truncation
-    );
+    for (edns, additionals) in [(None, 2), (Some(4096), 6)] {
+        let answer = send_request(&catalog, &settings, RecordType::SRV, edns, Transport::Udp);
+        assert_eq!((answer.answers.len(), answer.additionals.len()), (2, additionals));
+        assert!(!answer.metadata.truncation);
+    }
 }
 
 #[test]
@@ -177,11 +172,12 @@ proptest! {
         prop_assert!(!answer.answers.is_empty());
         prop_assert_eq!(answer.metadata.truncation, answer.answers.len() < count);
         if srv && answer.answers.len() > 1 {
-            // Each SRV record is sent with its address and its metadata.
-            prop_assert_eq!(answer.additionals.len(), 2 * answer.answers.len());
+            // Each SRV record is sent with its address, and with its metadata if all of it fits.
+            let expected = [1, 2].map(|records| records * answer.answers.len());
+            prop_assert!(expected.contains(&answer.additionals.len()));
         }
-        // Another answer would not have fit: the largest one has a name, an address and a text.
-        let largest = if srv { 3 * (length + 40) + 60 } else { 50 };
+        // Another answer would not have fit: the largest one has a name and an address.
+        let largest = if srv { 2 * (length + 40) + 40 } else { 50 };
         prop_assert!(answer.answers.len() == count || capacity == 512 || bytes.len() + largest > capacity);
     }
 }
