@@ -54,6 +54,7 @@ fn dump_acl(acl: &AclTables) -> Vec<Dumped> {
     let AclTables {
         tokens,
         secrets,
+        expiries,
         policies,
         policy_names,
         roles,
@@ -65,6 +66,7 @@ fn dump_acl(acl: &AclTables) -> Vec<Dumped> {
     vec![
         ("tokens", tree(tokens)),
         ("secrets", tree(secrets)),
+        ("token_expiries", tree(expiries)),
         ("policies", tree(policies)),
         ("policy_names", tree(policy_names)),
         ("roles", tree(roles)),
@@ -258,6 +260,7 @@ fn acl(kind: u8, a: u8, b: u8) -> AclCommand {
             policies: link(b),
             auth_method: format!("m{}", a % 3),
             create_time: Timestamp(b.into()),
+            expiration_time: b.is_multiple_of(2).then_some(Timestamp(b.into())),
             ..AclToken::default()
         })),
         1 => AclCommand::PutPolicy(Box::new(AclPolicy {

@@ -99,6 +99,8 @@ impl<W: Write> Children<'_, W> {
     }
 
     fn name(&mut self, name: &'static str) -> Result<()> {
+        // Only `serde_json` can encode its raw values, which have such a field.
+        debug_assert!(text::is_plain(name.as_bytes()) && !name.starts_with("$serde_json"));
         self.separate()?;
         put(self.out, b"\"")?;
         put(self.out, name.as_bytes())?;

@@ -27,7 +27,7 @@ const IS_SPECIAL: [bool; 256] = {
 
 /// Returns whether no byte is special.
 #[inline(never)]
-fn is_plain(text: &[u8]) -> bool {
+pub(crate) fn is_plain(text: &[u8]) -> bool {
     let Some(last) = text.last_chunk::<16>() else {
         return !text.iter().any(|byte| IS_SPECIAL[usize::from(*byte)]);
     };

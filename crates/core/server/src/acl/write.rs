@@ -684,10 +684,7 @@ pub fn initialize(
 /// Deletes expired tokens. Returns `None` if there are none.
 #[must_use]
 pub fn reap(view: &View, now: Timestamp) -> Option<AclCommand> {
-    let expired = view
-        .acl_tokens()
-        .filter(|token| token.is_expired(now))
-        .take(crate::limits::REAPED_TOKENS_MAX);
+    let expired = view.expired_tokens(now).take(crate::limits::REAPED_TOKENS_MAX);
     let accessors: Vec<String> = expired.map(|token| token.accessor_id.clone()).collect();
     (!accessors.is_empty()).then_some(AclCommand::DeleteTokens(accessors))
 }

@@ -2,8 +2,8 @@
 //! times as large. Rows are counted, so the test needs no clock.
 
 use model::{
-    AclToken, Blob, ConfigEntry, EntryKind, IntentionSide, KvVerb, TextMap, Token, TxnRead,
-    VirtualIpChange,
+    AclToken, Blob, ConfigEntry, EntryKind, IntentionSide, KvVerb, TextMap, Timestamp, Token,
+    TxnRead, VirtualIpChange,
 };
 use serde_json::json;
 use server::acl::{AclQuery, Caller};
@@ -284,4 +284,27 @@ fn small_writes_cost_the_same_in_a_larger_state() {
         });
         assert!(large <= 2 * small, "{small} and {large} rows for {write:?}");
     }
+}
+
+#[test]
+fn expired_tokens_are_found_without_the_others() {
+    let [small, large] = [20, 200].map(|size| {
+        let mut fixture = state(size);
+        // Two tokens expire in the opposite order of their IDs, and one is deleted before.
+        for (number, time) in [(1, 300), (2, 200), (3, 100), (4, 301)] {
+            let token = AclToken {
+                accessor_id: id(1000 + number),
+                secret_id: Token::new(&id(2000 + number)),
+                expiration_time: Some(Timestamp(time)),
+                ..AclToken::default()
+            };
+            fixture.apply(&Command::Acl(AclCommand::PutToken(Box::new(token))).encode());
+        }
+        fixture.apply(&Command::Acl(AclCommand::DeleteTokens(vec![id(1003)])).encode());
+        let start = state::visited_rows();
+        let reaped = server::acl::write::reap(&fixture.reader.load(), Timestamp(300));
+        assert!(matches!(reaped, Some(AclCommand::DeleteTokens(it)) if it == [id(1002), id(1001)]));
+        state::visited_rows() - start
+    });
+    assert!(large <= 2 * small, "{small} and {large} rows");
 }

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use model::{AclAuthMethod, AclBindingRule, AclPolicy, AclRole, AclToken, Token};
 
 use super::{Draft, Grant};
-use crate::key::key;
+use crate::key::{Bytes, key};
 use crate::radix::{Stamp, Tree};
 use crate::size::SizedTree;
 use crate::source::Table;
+use crate::watch::Changes;
 
 /// Tables of the ACL system.
 #[derive(Clone, Default)]
@@ -17,6 +18,8 @@ pub(crate) struct AclTables {
     pub(crate) tokens: SizedTree<AclToken>,
     /// Tokens by secret ID, which is case-sensitive.
     pub(crate) secrets: Tree<Arc<AclToken>>,
+    /// Tokens that expire, by [`expiry_key`].
+    pub(crate) expiries: Tree<Arc<AclToken>>,
     /// Policies by ID.
     pub(crate) policies: SizedTree<AclPolicy>,
     /// Policies by name.
@@ -48,7 +51,22 @@ stamps!(AclToken, AclPolicy, AclRole, AclBindingRule, AclAuthMethod);
 /// Name of the index at which the ACL system was bootstrapped.
 pub(crate) const BOOTSTRAP: &str = "acl-token-bootstrap";
 
+/// Returns the expiration time and the accessor ID of a token; `None` if it does not expire.
+fn expiry_key(token: &AclToken) -> Option<Bytes> {
+    let mut bytes = Bytes::from(&token.expiration_time?.0.to_be_bytes()[..]);
+    bytes.extend_from_slice_copy(&key([&token.accessor_id]));
+    Some(bytes)
+}
+
 impl AclTables {
+    /// Removes a token from the trees that are derived from [`Self::tokens`].
+    fn unlist(&mut self, token: &AclToken, changes: &mut Changes) {
+        self.secrets.remove(token.secret_id.secret().as_bytes(), changes);
+        if let Some(key) = expiry_key(token) {
+            self.expiries.remove(&key, changes);
+        }
+    }
+
     pub(crate) fn size(&self) -> u64 {
         self.tokens.size()
             + self.policies.size()
@@ -57,9 +75,10 @@ impl AclTables {
             + self.auth_methods.size()
     }
 
-    pub(crate) fn touch_all(&self, changes: &mut crate::watch::Changes) {
+    pub(crate) fn touch_all(&self, changes: &mut Changes) {
         self.tokens.touch_all(changes);
         self.secrets.touch_all(changes);
+        self.expiries.touch_all(changes);
         self.policies.touch_all(changes);
         self.policy_names.touch_all(changes);
         self.roles.touch_all(changes);
@@ -75,7 +94,10 @@ impl Draft {
         let acl = &mut self.tables.acl;
         let accessor = key([&token.accessor_id]);
         if let Some(old) = acl.tokens.insert(&accessor, Arc::clone(&token), &mut self.changes) {
-            acl.secrets.remove(old.secret_id.secret().as_bytes(), &mut self.changes);
+            acl.unlist(&old, &mut self.changes);
+        }
+        if let Some(key) = expiry_key(&token) {
+            acl.expiries.insert(&key, Arc::clone(&token), &mut self.changes);
         }
         let secret = token.secret_id.secret().to_owned();
         acl.secrets.insert(secret.as_bytes(), token, &mut self.changes);
@@ -96,7 +118,7 @@ impl Draft {
     pub(crate) fn delete_token(&mut self, index: u64, accessor: &str) {
         let acl = &mut self.tables.acl;
         if let Some(old) = acl.tokens.remove(&key([accessor]), &mut self.changes) {
-            acl.secrets.remove(old.secret_id.secret().as_bytes(), &mut self.changes);
+            acl.unlist(&old, &mut self.changes);
             self.note_revocation(index, &old, None);
             self.revoke(index, Grant::Token(&old));
             self.bump(Table::AclTokens, index);

@@ -190,10 +190,10 @@ impl Lookups {
     /// Records that the virtual addresses of a service have changed.
     pub(super) fn replace_virtual_ips(
         &mut self,
-        service: &ServiceName,
         versions: [Option<&VirtualIps>; 2],
         changes: &mut Changes,
     ) {
+        let Some(VirtualIps { service, .. }) = versions[1].or(versions[0]) else { return };
         let keys = versions.map(|it| {
             let allocated = it.and_then(|it| it.allocated).map(|it| it.to_string());
             let all = it.into_iter().flat_map(|it| &it.manual).chain(&allocated);

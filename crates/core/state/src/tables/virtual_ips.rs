@@ -34,10 +34,9 @@ impl Tables {
             && ADDRESSED_KINDS.iter().any(|kind| self.config_entry(*kind, service).is_some())
     }
 
-    /// Returns the rows that have an address, as an allocated or an assigned one.
-    fn with_virtual_ip(&self, address: &str) -> impl Iterator<Item = &Arc<VirtualIps>> {
-        let services = self.lookups.virtual_addresses.prefix(&key([address]));
-        services.filter_map(|it| self.virtual_ips_of(&it.0))
+    /// Returns the services that have an address, as an allocated or an assigned one.
+    fn with_virtual_ip(&self, address: &str) -> impl Iterator<Item = &ServiceName> {
+        self.lookups.virtual_addresses.prefix(&key([address])).map(|it| &it.0)
     }
 
     /// Returns the virtual addresses of a service.
@@ -52,7 +51,8 @@ impl Tables {
         addresses: &BTreeSet<String>,
     ) -> BTreeSet<ServiceName> {
         let rows = addresses.iter().flat_map(|address| {
-            self.with_virtual_ip(address).filter(|it| it.manual.contains(address))
+            let rows = self.with_virtual_ip(address).filter_map(|it| self.virtual_ips_of(it));
+            rows.filter(|it| it.manual.contains(address))
         });
         rows.map(|it| it.service.clone()).filter(|it| !it.eq_ignore_ascii_case(service)).collect()
     }
@@ -159,11 +159,7 @@ impl Draft {
         if addresses.allocated.is_none() && addresses.manual.is_empty() {
             let old = self.tables.virtual_ips.remove(&key([&addresses.service]), &mut self.changes);
             let versions = [old.as_deref(), None];
-            self.tables.lookups.replace_virtual_ips(
-                &addresses.service,
-                versions,
-                &mut self.changes,
-            );
+            self.tables.lookups.replace_virtual_ips(versions, &mut self.changes);
         } else {
             self.insert_virtual_ips(addresses);
         }
@@ -174,7 +170,7 @@ impl Draft {
         let (key, new) = (key([&addresses.service]), Arc::new(addresses));
         let old = self.tables.virtual_ips.insert(&key, Arc::clone(&new), &mut self.changes);
         let versions = [old.as_deref(), Some(&*new)];
-        self.tables.lookups.replace_virtual_ips(&new.service, versions, &mut self.changes);
+        self.tables.lookups.replace_virtual_ips(versions, &mut self.changes);
     }
 }
 

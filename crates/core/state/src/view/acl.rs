@@ -68,6 +68,11 @@ impl View {
         self.tables.acl.tokens.iter()
     }
 
+    /// Returns the tokens that have expired at a time, the earliest first.
+    pub fn expired_tokens(&self, now: model::Timestamp) -> impl Iterator<Item = &Arc<AclToken>> {
+        self.tables.acl.expiries.iter().take_while(move |token| token.is_expired(now))
+    }
+
     /// Returns the policy with this ID.
     #[must_use]
     pub fn acl_policy(&self, id: &str) -> Option<&Arc<AclPolicy>> {

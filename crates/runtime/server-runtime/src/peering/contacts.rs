@@ -44,10 +44,12 @@ impl PeerContacts {
         self.failures.lock().remove(id);
     }
 
-    /// Forgets the contacts and failures of all peerings but the selected ones.
+    /// Forgets all peerings but the selected ones.
     pub(crate) fn retain(&self, is_kept: impl Fn(&str) -> bool) {
         self.last.lock().retain(|id, _| is_kept(id));
         self.failures.lock().retain(|id, _| is_kept(id));
+        self.permits.lock().retain(|id, _| is_kept(id));
+        self.sessions.lock().retain(|id, _| is_kept(id));
     }
 
     /// Returns the observations about a peering.
@@ -118,5 +120,7 @@ mod tests {
         assert!(contacts.permit("west").await.is_some());
         drop(held);
         assert!(contacts.permit("east").await.is_some());
+        contacts.retain(|id| id == "west");
+        assert_eq!(Vec::from_iter(contacts.permits.lock().keys().cloned()), ["west"]);
     }
 }
