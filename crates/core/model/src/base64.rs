@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use base64::engine::general_purpose::{GeneralPurpose, PAD, STANDARD};
+use base64::engine::general_purpose::{GeneralPurpose, PAD};
 use base64::{DecodeError, Engine as _, alphabet};
 
 /// Error for invalid base64, in the words of Go's decoder.
@@ -38,12 +38,28 @@ pub fn decode_base64(text: impl AsRef<[u8]>) -> Result<Vec<u8>, InvalidBase64> {
 /// Encodes standard base64.
 #[must_use]
 pub fn encode_base64(bytes: &[u8]) -> String {
-    STANDARD.encode(bytes)
+    cfg_select! {
+        any(target_arch = "x86_64", target_arch = "aarch64") => {
+            use base64::engine::Simd;
+            static ENCODER: std::sync::LazyLock<Simd> =
+                std::sync::LazyLock::new(|| Simd::standard(PAD));
+            ENCODER.encode(bytes)
+        }
+        _ => base64::engine::general_purpose::STANDARD.encode(bytes),
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn values_of_each_length_can_be_decoded_again() {
+        let bytes = Vec::from_iter((0..=u8::MAX).rev());
+        for length in 0..bytes.len() {
+            assert_eq!(decode_base64(encode_base64(&bytes[..length])).unwrap(), bytes[..length]);
+        }
+    }
 
     #[test]
     fn line_breaks_and_unused_bits_are_ignored() {

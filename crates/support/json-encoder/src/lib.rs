@@ -2,7 +2,7 @@
 //!
 //! Encoding is most of the cost of a list. `serde_json` examines each byte of a string for
 //! characters to escape, also in field names, and Go's further escapes then need a second pass. This
-//! encoder copies field names, and examines other strings once, 16 bytes at a time.
+//! encoder copies field names, and examines other strings once, eight bytes at a time.
 //!
 //! Apart from the escapes, the result is the same as that of `serde_json`, which encodes the rare
 //! kinds of values.

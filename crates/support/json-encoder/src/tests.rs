@@ -103,3 +103,17 @@ fn keys_that_are_no_scalars_and_full_buffers_are_errors() {
         assert_eq!(result.is_ok(), space == length);
     }
 }
+
+#[test]
+fn ordinary_text_takes_the_fast_path() {
+    for byte in 0..=u8::MAX {
+        let expected = (b' '..0x80).contains(&byte) && !br#""\<>&"#.contains(&byte);
+        for length in 1..20 {
+            for at in 0..length {
+                let mut text = vec![b'a'; length];
+                text[at] = byte;
+                assert_eq!(crate::text::is_plain(&text), expected, "{text:?}");
+            }
+        }
+    }
+}

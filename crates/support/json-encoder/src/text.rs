@@ -3,37 +3,32 @@
 use std::io::{self, Write};
 
 /// Returns whether a byte can start a character that is escaped.
-const fn is_special(byte: u8) -> bool {
-    // Without branches, the compiler tests 16 bytes at a time.
-    (byte < b' ')
-        | (byte == b'"')
-        | (byte == b'\\')
-        | (byte == b'<')
-        | (byte == b'>')
-        | (byte == b'&')
-        | (byte == 0xe2)
-        | (byte == 0xef)
+fn is_special(byte: u8) -> bool {
+    matches!(byte, ..b' ' | b'"' | b'\\' | b'<' | b'>' | b'&' | 0xe2 | 0xef)
 }
 
-/// Results of [`is_special`], which are faster for single bytes.
-const IS_SPECIAL: [bool; 256] = {
-    let (mut table, mut byte) = ([false; 256], 0);
-    while byte < table.len() {
-        table[byte] = is_special(byte as u8);
-        byte += 1;
-    }
-    table
-};
+/// Returns whether eight bytes are ASCII, and none is special. This is written out because the
+/// release profile does not vectorize loops.
+fn is_plain_word(word: u64) -> bool {
+    let each = |byte: u8| u64::from_ne_bytes([byte; 8]);
+    // A subtraction sets the top bit of a byte that is too small, as in 0x00 - 0x01 = 0xff.
+    let equals = |word: u64, byte: u8| (word ^ each(byte)).wrapping_sub(each(1));
+    let control = word.wrapping_sub(each(b' '));
+    // `"` and `&` differ in one bit, and so do `<` and `>`.
+    let pairs = equals(word | each(4), b'&') | equals(word | each(2), b'>');
+    (word | control | pairs | equals(word, b'\\')) & each(0x80) == 0
+}
 
-/// Returns whether no byte is special.
+/// Returns whether a text is ASCII without special bytes.
 #[inline(never)]
 pub(crate) fn is_plain(text: &[u8]) -> bool {
-    let Some(last) = text.last_chunk::<16>() else {
-        return !text.iter().any(|byte| IS_SPECIAL[usize::from(*byte)]);
+    let Some(last) = text.last_chunk::<8>() else {
+        let padding = u64::from_ne_bytes([b' '; 8]);
+        return is_plain_word(text.iter().fold(padding, |word, it| word << 8 | u64::from(*it)));
     };
-    // The last block overlaps the others, so that no single bytes remain.
-    let mut blocks = text.as_chunks::<16>().0.iter().chain([last]);
-    !blocks.any(|block| block.iter().fold(false, |any, byte| any | is_special(*byte)))
+    // The last word overlaps the others, so that no single bytes remain.
+    let is_plain = |bytes: &[u8; 8]| is_plain_word(u64::from_ne_bytes(*bytes));
+    text.as_chunks().0.iter().all(is_plain) && is_plain(last)
 }
 
 /// Writes a string with its quotes.
