@@ -120,6 +120,7 @@ impl Input {
         let value = |name: &str| {
             Some(match name {
                 "n" => number.to_string(),
+                "port" => (10_000 + number % 50_000).to_string(),
                 "status" => ["passing", "warning"][number % 2].to_owned(),
                 "action" => ["allow", "deny"][number % 2].to_owned(),
                 "service" => format!("svc-{service}"),

@@ -12,7 +12,7 @@ const NEW_TOKENS: &str = "while tokens are created";
 /// The management token sends these writes, so that they do not resolve the reader's token again.
 const OTHER_TOKEN: &str = "PUT /v1/acl/token?token={root} {}";
 const OTHER_POLICY: &str = r#"PUT /v1/acl/policy?token={root} {"Name": "p-{n}"}"#;
-const UPSTREAM: &str = r#"PUT /v1/catalog/register {"Node": "busy", "Address": "10.9.0.1", "Service": {"Kind": "connect-proxy", "Service": "busy-proxy", "Port": 1{n}, "Proxy": {"DestinationServiceName": "busy"}}}"#;
+const UPSTREAM: &str = r#"PUT /v1/catalog/register {"Node": "busy", "Address": "10.9.0.1", "Service": {"Kind": "connect-proxy", "Service": "busy-proxy", "Port": {port}, "Proxy": {"DestinationServiceName": "busy"}}}"#;
 
 pub const ROWS: &[Operation] = &[
     http("GET /v1/kv/{key}", "{key}").after(&[OTHER_TOKEN]).note(NEW_TOKENS),
