@@ -1,3 +1,5 @@
+//! Tests of the escapes, and comparisons with `serde_json`.
+
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
