@@ -294,7 +294,7 @@ fn expired_tokens_are_found_without_the_others() {
         for (number, time) in [(1, 300), (2, 200), (3, 100), (4, 301)] {
             let token = AclToken {
                 accessor_id: id(1000 + number),
-                secret_id: Token::new(&id(2000 + number)),
+                secret_id: Token::new(id(2000 + number)),
                 expiration_time: Some(Timestamp(time)),
                 ..AclToken::default()
             };
