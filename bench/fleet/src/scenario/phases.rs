@@ -123,9 +123,9 @@ impl<'a> Scenario<'a> {
         let first_leader = self.cluster.leader().await?;
         for server in (1..=SERVERS).map(|offset| (first_leader + offset) % SERVERS) {
             let is_leader = self.cluster.leader().await? == server;
-            let stopped = Instant::now();
+            // A stopping server still serves the agents that it has not sent away.
             self.cluster.servers[server].stop().await?;
-            self.recover(stopped, is_leader).await?;
+            self.recover(Instant::now(), is_leader).await?;
             self.rejoin(server).await?;
         }
         Ok(())

@@ -13,6 +13,7 @@ pub mod connection;
 pub mod consul;
 mod decoded_size;
 pub mod directory;
+mod drain;
 pub mod frame;
 mod handshake_queue;
 pub mod hold;

@@ -275,6 +275,17 @@ pub const COPY_WRITES_MAX: usize = 64;
 /// Timeout for resolving a token in the primary datacenter.
 pub const VISITOR_WAIT: Duration = Duration::from_secs(2);
 
+/// Number of client agents that a stopping server sends to other servers at the same time.
+pub const DISMISSED_AT_ONCE: usize = 100;
+
+/// Interval at which it sends further ones. Two other servers with one thread each accept them at
+/// their guaranteed rate of handshakes.
+pub const DISMISSAL_INTERVAL: Duration = Duration::from_millis(4);
+
+/// Time in which it sends all agents, however many they are. Kubernetes kills a pod after 30
+/// seconds.
+pub const DISMISSAL_TIME_MAX: Duration = Duration::from_secs(15);
+
 /// Time for the writes of other agents to finish when a server stops.
 pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 

@@ -25,13 +25,13 @@ use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 use uuid::Uuid;
 
 use super::calls::{Client, Handler, serve_calls, serve_until_drained};
 use super::connection::tune;
 use super::consul::{self, ConsulConnection, ConsulProtocol};
+use super::drain::Drain;
 use super::frame::{
     ConnectionKind, HANDSHAKE_REQUEST_BYTES, HandshakeRequest, HandshakeResponse, PROTOCOL_BYTE,
 };
@@ -50,14 +50,7 @@ pub struct Listener {
     address: SocketAddr,
     connections_max: usize,
     closed: CancellationToken,
-    drain: Drain,
-}
-
-/// Connections with requests, and the signal to end them.
-#[derive(Clone, Default)]
-struct Drain {
-    started: CancellationToken,
-    connections: TaskTracker,
+    drain: Arc<Drain>,
 }
 
 impl Drop for Listener {
@@ -137,7 +130,7 @@ struct Shared<H> {
     admission: Admission,
     refusals: Semaphore,
     closed: CancellationToken,
-    drain: Drain,
+    drain: Arc<Drain>,
     clients: Capacity,
     servers: Capacity,
     /// Handshakes beyond the limit for client agents, from the addresses of servers.
@@ -294,13 +287,13 @@ impl Listener {
         let (connections_max, limit) =
             Limit::of_server(&admission.controller, Callers::Clients.files_max()?);
         let closed = CancellationToken::new();
-        let drain = Drain::default();
+        let drain = Arc::new(Drain::new());
         let shared = Arc::new(Shared {
             handler,
             server,
             refusals: Semaphore::new(limits::REFUSALS_MAX),
             closed: closed.clone(),
-            drain: drain.clone(),
+            drain: Arc::clone(&drain),
             clients: Capacity::new(admission.per_address_max, connections_max, limit),
             servers: Capacity::new(
                 limits::SERVER_CONNECTIONS_PER_ADDRESS_MAX,
@@ -319,12 +312,10 @@ impl Listener {
         Ok(Self { address, connections_max, closed, drain })
     }
 
-    /// Refuses further requests, and waits up to [`limits::DRAIN_TIMEOUT`] for the writes in
-    /// progress. The connections of Raft stay open.
+    /// Sends all callers to other servers, once their writes in progress have finished. The
+    /// connections of Raft stay open.
     pub async fn drain(&self) {
-        self.drain.started.cancel();
-        self.drain.connections.close();
-        if timeout(limits::DRAIN_TIMEOUT, self.drain.connections.wait()).await.is_err() {
+        if !self.drain.run().await {
             tracing::warn!("timed out waiting for the writes of other agents to finish");
         }
     }
@@ -403,13 +394,23 @@ async fn serve<H: Handler>(
     }
     let _counted =
         (!client.is_server).then(|| shared.admission.controller.count_agent_connection());
-    let calls = Box::pin(serve_until_drained(
-        wire,
-        &client,
-        &shared.handler,
-        &shared.closed,
-        &shared.drain.started,
-    ));
+    let draining = CancellationToken::new();
+    let dismiss = async {
+        // Polling the shared token would take its lock.
+        shared.drain.started.child_token().cancelled().await;
+        if tracked.is_some() && !client.is_server {
+            shared.drain.turn().await;
+        }
+        draining.cancel();
+        std::future::pending().await
+    };
+    let calls = Box::pin(async {
+        tokio::select! {
+            biased;
+            () = dismiss => {}
+            () = serve_until_drained(wire, &client, &shared.handler, &shared.closed, &draining) => {}
+        }
+    });
     if client.kind == ConnectionKind::AutoConfig {
         timeout(limits::AUTO_CONFIG_TIME_MAX, calls).await?;
     } else {

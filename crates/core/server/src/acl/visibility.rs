@@ -18,7 +18,7 @@ use model::{EntryKind, HealthCheck, TxnRead};
 use state::{Branch, Instance, NameList, Source, Table, View};
 
 use super::guard::Caller;
-use super::mesh::{can_read_entry, can_read_intention};
+use super::mesh::can_read_entry;
 use super::rows::{can_read, can_read_check, can_read_imports};
 use crate::request::{EntryScope, MeshQuery, Query, Rows, UiQuery};
 
@@ -249,8 +249,12 @@ pub(crate) fn hides_rows(
             _,
         ) => view.config_entries_of(*kind).any(|it| !can_read_entry(caller, *kind, &it.name)),
         (Query::Mesh(MeshQuery::Intentions), _) => {
+            // An intention is visible through either of its ends.
+            let is_hidden = |name: &str| !caller.allows(Resource::Intention, name, Read);
             !caller.allows_all(Resource::Intention, Read)
-                && view.intentions().any(|it| !can_read_intention(caller, &it))
+                && view.config_entries_of(EntryKind::ServiceIntentions).any(|entry| {
+                    is_hidden(&entry.name) && entry.sources().iter().any(|it| is_hidden(&it.name))
+                })
         }
         (Query::Ui(UiQuery::Nodes), _) => {
             hides(Node, List::Nodes) || hides(Service, List::Services)

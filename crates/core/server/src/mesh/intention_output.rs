@@ -79,5 +79,5 @@ fn digest(intention: &Intention) -> String {
         modify_index: 0,
         ..intention.clone()
     };
-    STANDARD.encode(Md5::digest(serde_json::to_vec(&content).unwrap_or_default()))
+    STANDARD.encode(Md5::digest(model::to_json(&content).unwrap_or_default()))
 }
