@@ -96,7 +96,11 @@ fn unreadable(path: &Path, cause: &dyn std::fmt::Display) -> TlsError {
     reason = "ring lacks post-quantum algorithms, but also signs our certificates"
 )]
 pub fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    use rustls::crypto::ring::{default_provider, kx_group};
+    // The library prefers P-384, which multiplies the CPU time of a handshake. Envoy does not offer
+    // it, and would need a second round trip.
+    let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
+    Arc::new(CryptoProvider { kx_groups, ..default_provider() })
 }
 
 /// Returns the certificates of a PEM file in order.
@@ -318,5 +322,12 @@ mod tests {
         };
         assert_eq!(errors("-----BEGIN secret\n"), errors("-----BEGIN other-----\n"));
         assert!(read_key(Path::new("/dev/zero")).is_err());
+    }
+
+    #[test]
+    fn handshakes_prefer_the_fastest_key_exchange_and_accept_the_others() {
+        use rustls::NamedGroup::{X25519, secp256r1, secp384r1};
+        let names = Vec::from_iter(provider().kx_groups.iter().map(|group| group.name()));
+        assert_eq!(names, [X25519, secp256r1, secp384r1]);
     }
 }
