@@ -80,7 +80,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn few_agents_leave_at_once() {
-        assert_eq!(departures(0).await, []);
+        assert!(departures(0).await.is_empty());
         assert_eq!(departures(DISMISSED_AT_ONCE).await.last(), Some(&Duration::ZERO));
     }
 
