@@ -33,8 +33,6 @@ pub struct Cluster {
     pub envoy: Option<std::path::PathBuf>,
     /// Path of Consul, if it is compared.
     consul: Option<std::path::PathBuf>,
-    /// Texts that select rows of the wide benchmark; empty for all rows.
-    pub operations: Vec<String>,
     /// Removed after the servers have stopped.
     data: tempfile::TempDir,
 }
@@ -59,7 +57,6 @@ impl Cluster {
             cores: options.cores.clone(),
             envoy: options.programs.envoy.clone(),
             consul: options.programs.consul.clone(),
-            operations: options.operations.clone(),
             has_acls,
             settings,
             data,

@@ -150,8 +150,9 @@ impl Results {
     fn add_values(&mut self, measured: Side, topic: Topic, metrics: Metrics) -> Result<()> {
         ensure!(metrics.iter().all(|it| it.value.is_finite()), "a result is not a number");
         for Metric { name, unit, value, side, error } in metrics {
+            let side = side.unwrap_or(measured);
             if let Some(error) = error {
-                self.failures.push(Failure { side: measured, workload: name, error });
+                self.failures.push(Failure { side, workload: name, error });
                 continue;
             }
             let found = self.position(topic, &name, unit);
@@ -159,7 +160,7 @@ impl Results {
                 self.rows.push(Row { topic, name, unit, values: BTreeMap::new() });
                 self.rows.len() - 1
             });
-            self.rows[at].values.entry(side.unwrap_or(measured)).or_default().push(value);
+            self.rows[at].values.entry(side).or_default().push(value);
         }
         Ok(())
     }

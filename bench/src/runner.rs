@@ -5,13 +5,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::cluster::Cluster;
 use crate::machine;
 use crate::metric::Metrics;
 use crate::options::Options;
 use crate::results::{Results, Topic};
 use crate::side::Side;
-use crate::workloads::{GROUPS, Group, Schedule, WorkloadSettings, other_programs};
+use crate::workloads::{GROUPS, Group, Schedule, WIDE, WorkloadSettings, other_programs, wide};
 
 /// Runs the selected workloads. Their failures are part of the results.
 ///
@@ -35,6 +34,7 @@ pub async fn run(options: &Options) -> Result<Results> {
     for group in GROUPS.iter().filter(|group| group.schedule != Schedule::EachRound) {
         runner.group(group).await?;
     }
+    runner.wide().await?;
     let results = runner.results;
     ensure!(
         !results.rows.is_empty() || !results.failures.is_empty(),
@@ -52,11 +52,27 @@ struct Runner<'a> {
 
 impl Runner<'_> {
     async fn group(&mut self, group: &Group) -> Result<()> {
-        let options = self.options;
-        for (side, path) in options.programs.all() {
-            if matches!(side, Side::Concord | Side::Earlier | Side::Consul) {
-                self.measure(side, path, group).await?;
+        for (side, path) in self.options.programs.agents() {
+            self.measure(side, path, group).await?;
+        }
+        Ok(())
+    }
+
+    async fn wide(&mut self) -> Result<()> {
+        let (options, settings) = (self.options, self.settings(Side::Concord));
+        for (name, topic, scale) in wide::SIZES {
+            if !options.selects(name, WIDE.schedule) {
+                continue;
             }
+            let run = async {
+                let mut clusters = Vec::new();
+                for (side, path) in options.programs.agents() {
+                    clusters.push((side, WIDE.start(side, path, options).await?));
+                }
+                wide::run(&clusters, settings, &options.operations, scale).await
+            };
+            let outcome = self.in_time(WIDE.schedule, Box::pin(run)).await;
+            self.record(Side::Concord, topic, name, outcome)?;
         }
         Ok(())
     }
@@ -69,11 +85,7 @@ impl Runner<'_> {
             let run = async {
                 let mut cluster = match running.take() {
                     Some(cluster) => cluster,
-                    None => {
-                        let settings = group.settings_of(side);
-                        Cluster::start(path, group.servers, group.has_acls, settings, options)
-                            .await?
-                    }
+                    None => group.start(side, path, options).await?,
                 };
                 let metrics = (work.run)(&mut cluster, settings).await?;
                 running = Some(cluster);

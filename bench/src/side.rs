@@ -65,6 +65,11 @@ pub struct Programs {
 }
 
 impl Programs {
+    /// Returns the given programs that have Consul's interfaces.
+    pub fn agents(&self) -> impl Iterator<Item = (Side, &Path)> {
+        self.all().filter(|(side, _)| matches!(side, Side::Concord | Side::Earlier | Side::Consul))
+    }
+
     /// Returns the given programs.
     pub fn all(&self) -> impl Iterator<Item = (Side, &Path)> {
         let all = [

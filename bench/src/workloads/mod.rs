@@ -23,6 +23,7 @@ mod watches;
 pub mod wide;
 
 use std::future::Future;
+use std::path::Path;
 use std::pin::Pin;
 use std::time::Duration;
 
@@ -31,7 +32,7 @@ use anyhow::Result;
 use self::requests::Request;
 use crate::cluster::Cluster;
 use crate::metric::Metrics;
-use crate::options::Rollout;
+use crate::options::{Options, Rollout};
 use crate::results::Topic;
 use crate::side::Side;
 
@@ -130,16 +131,26 @@ const GOSSIP_KEY: &str = "encrypt = \"AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA
 const SHARED_SERVICES: &str = "shared_services { enabled = true }";
 /// Setting with which Concord's servers serve Consul's client agents.
 pub const CONSUL_CLIENTS: &str = "consul_clients { enabled = true }";
-/// Settings of the wide benchmark.
-const WIDE: &[&str] = &[MANY_CONNECTIONS, MESH, GOSSIP_KEY, SHARED_SERVICES];
+/// Servers of the wide benchmark, which measures all programs together.
+pub const WIDE: Group = Group {
+    servers: 1,
+    has_acls: true,
+    settings: &[MANY_CONNECTIONS, MESH, GOSSIP_KEY, SHARED_SERVICES],
+    schedule: Schedule::OnRequest,
+    workloads: &[],
+};
 
 impl Group {
-    /// Returns the settings that a program has.
-    pub fn settings_of(&self, side: Side) -> Vec<&'static str> {
+    /// Starts the servers of a program, with those settings that it has.
+    ///
+    /// # Errors
+    /// See [`Cluster::start`].
+    pub async fn start(&self, side: Side, path: &Path, options: &Options) -> Result<Cluster> {
         let is_known = |setting: &&str| {
             side != Side::Consul || ![SHARED_SERVICES, CONSUL_CLIENTS].contains(setting)
         };
-        self.settings.iter().copied().filter(is_known).collect()
+        let settings = self.settings.iter().copied().filter(is_known).collect();
+        Cluster::start(path, self.servers, self.has_acls, settings, options).await
     }
 }
 
@@ -323,19 +334,5 @@ pub const GROUPS: &[Group] = &[
         settings: &[MESH],
         schedule: Schedule::OnRequest,
         workloads: &[work!(Footprint, "churn", wide::churn::run)],
-    },
-    Group {
-        servers: 1,
-        has_acls: true,
-        settings: WIDE,
-        schedule: Schedule::OnRequest,
-        workloads: &[work!(Operations, "wide-usual", |c, s| wide::run(c, s, 1))],
-    },
-    Group {
-        servers: 1,
-        has_acls: true,
-        settings: WIDE,
-        schedule: Schedule::OnRequest,
-        workloads: &[work!(OperationsLarge, "wide-large", |c, s| wide::run(c, s, 10))],
     },
 ];

@@ -18,12 +18,16 @@ use self::operation::{Action, Operation};
 pub use self::rows::FLOOR;
 use super::WorkloadSettings;
 use crate::cluster::Cluster;
-use crate::metric::{Metric, Metrics, Unit};
+use crate::metric::{self, Metric, Metrics, Unit};
+use crate::results::Topic;
 use crate::side::Side;
 use crate::summary::Summary;
 
 /// Name that selects both sizes.
 pub const NAME: &str = "wide";
+/// Name of each size, its table, and its multiple of the usual data.
+pub const SIZES: [(&str, Topic, usize); 2] =
+    [("wide-usual", Topic::Operations, 1), ("wide-large", Topic::OperationsLarge, 10)];
 /// Number of samples of a row for each second of `--seconds`. Both programs take the same number,
 /// because many samples add an object, which lengthens the lists of later ones.
 const SAMPLES_PER_SECOND: f64 = 6.0;
@@ -34,34 +38,42 @@ const TIME_DIVISOR: u32 = 4;
 /// Factor for the samples of the floor, which decides about all other rows.
 const FLOOR_SAMPLES_FACTOR: u32 = 10;
 
-/// Measures the selected rows with `scale` times the usual data.
-pub(super) async fn run(
-    cluster: &mut Cluster,
+/// Measures the rows that contain one of the `texts`, with `scale` times the usual data. The programs
+/// take turns for each row, because the speed of a shared machine can halve within minutes.
+pub async fn run(
+    clusters: &[(Side, Cluster)],
     settings: WorkloadSettings,
+    texts: &[String],
     scale: usize,
 ) -> Result<Metrics> {
     let size = data::Size::new(scale, settings.shrink);
-    let started = Instant::now();
-    let _peer = data::fill(cluster, size, settings.side).await.context("cannot store the data")?;
-    eprintln!("stored the data in {:.0?}", started.elapsed());
+    let mut programs = Vec::new();
+    for (side, cluster) in clusters {
+        let peer = data::fill(cluster, size, *side).await;
+        let peer = peer.with_context(|| format!("cannot store the data in {}", side.name()))?;
+        programs.push((*side, Driver::new(cluster, size).await?, peer));
+    }
+    eprintln!("stored the data");
     let is_selected = |row: &&Operation| {
-        let (name, texts) = (row.name(), &cluster.operations);
+        let name = row.name();
         name == FLOOR || texts.is_empty() || texts.iter().any(|text| name.contains(text.as_str()))
     };
-    let can_run = |row: &&Operation| {
-        row.untimed.is_none() && (row.is_in_consul || settings.side != Side::Consul)
-    };
-    let rows: Vec<_> = rows::all().filter(can_run).filter(is_selected).collect();
-    let mut driver = Driver::new(cluster, size).await?;
+    let rows = Vec::from_iter(rows::all().filter(|row| row.untimed.is_none()).filter(is_selected));
     let mut metrics = Vec::new();
     for row in rows {
         let time = settings.time * if row.name() == FLOOR { FLOOR_SAMPLES_FACTOR } else { 1 };
-        match Box::pin(measure(&mut driver, row, time)).await {
-            Ok(values) => metrics.extend(values),
-            Err(error) => {
-                metrics.push(Metric::failed(row.name(), &error));
-                driver.reconnect().await?;
+        for (side, driver, _) in &mut programs {
+            if *side == Side::Consul && !row.is_in_consul {
+                continue;
             }
+            let values = match Box::pin(measure(driver, row, time)).await {
+                Ok(values) => values,
+                Err(error) => {
+                    driver.reconnect().await?;
+                    vec![Metric::failed(row.name(), &error)]
+                }
+            };
+            metrics.extend(metric::attribute(values, *side));
         }
     }
     Ok(metrics)
