@@ -402,7 +402,7 @@ async fn serve<H: Handler>(
             shared.drain.turn().await;
         }
         draining.cancel();
-        std::future::pending().await
+        std::future::pending::<()>().await;
     };
     let calls = Box::pin(async {
         tokio::select! {
