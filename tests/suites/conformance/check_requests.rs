@@ -141,7 +141,9 @@ fn requests_are_those_of_consul() {
     assert!(!requests["GET /far HTTP/1.1"].to_string().contains("mine"), "{requests:#}");
     assert_eq!(outputs[8], "HTTP GET http://127.0.0.1:PORT/gzip: 200 OK Output: packed");
     if let Some(oracle) = Program::oracle() {
-        assert_eq!(format!("{ours:#}"), format!("{:#}", requests_of(&oracle)));
+        // Concord hides the query in the output of a check, because it can be a secret.
+        let theirs = format!("{:#}", requests_of(&oracle)).replace("?a=b: 200", "?***: 200");
+        assert_eq!(format!("{ours:#}"), theirs);
     }
 }
 

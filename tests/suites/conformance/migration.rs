@@ -300,6 +300,15 @@ fn compared(agent: &Agent, question: &str) -> Value {
         }
         _ => {}
     }
+    if question.starts_with("health/service/") {
+        // Concord only shows the values of headers in the lists of checks.
+        let rows = value.as_array_mut().into_iter().flatten();
+        for check in rows.filter_map(|row| row["Checks"].as_array_mut()).flatten() {
+            if let Some(header) = check.pointer_mut("/Definition/Header/A") {
+                header.take();
+            }
+        }
+    }
     if question.starts_with("connect/intentions") {
         strip_computed_fields(&mut value);
     }
