@@ -8,7 +8,7 @@ use kube::{Client, ResourceExt};
 
 /// Time in seconds after which a pod that is not scheduled or still starting counts as a problem.
 const BEGINNING_SECONDS: i64 = 10;
-/// Time in seconds after which a running pod that is not ready counts as a problem.
+/// Time in seconds after which a pod that runs, or waits for a slow node, counts as a problem.
 const NOT_READY_SECONDS: i64 = 45;
 /// Longest explanation taken from Kubernetes, in characters.
 const TEXT_MAX: usize = 400;
@@ -105,7 +105,11 @@ fn problem(pod: &Pod, events: &[Event], of_claims: &[Event], now: i64) -> Option
     let warning = events.iter().find(|event| event.type_.as_deref() == Some("Warning"));
     let is_running =
         containers(pod).any(|it| it.state.as_ref().is_some_and(|state| state.running.is_some()));
-    let timeout = if is_running { NOT_READY_SECONDS } else { BEGINNING_SECONDS };
+    // A busy kubelet reports timeouts that its next attempt resolves, such as `failed to sync secret
+    // cache: timed out waiting for the condition`.
+    let is_slow =
+        warning.and_then(|it| it.message.as_ref()).is_some_and(|it| it.contains("timed out"));
+    let timeout = if is_running || is_slow { NOT_READY_SECONDS } else { BEGINNING_SECONDS };
     match warning {
         _ if now - created(pod) < timeout => None,
         Some(event) => Some(describe(event.reason.as_deref(), event.message.as_deref())),
@@ -320,6 +324,9 @@ mod tests {
         let found = problem(&pod(20, &creating), &[normal, mount.clone()], &[], NOW);
         assert_eq!(found.as_deref(), Some("FailedMount: secret \"mine\" not found"));
         assert_eq!(problem(&pod(2, &creating), &[mount], &[], NOW), None, "it has only just begun");
+        let slow = [event("Warning", "FailedMount", "failed to sync secret cache: timed out")];
+        assert_eq!(problem(&pod(20, &creating), &slow, &[], NOW), None, "the kubelet retries");
+        assert!(problem(&pod(60, &creating), &slow, &[], NOW).is_some());
         let claim = event("Normal", "FailedBinding", "no storage class is set");
         let found = problem(&pod(20, &unscheduled(20, "unbound claims")), &[], &[claim], NOW);
         assert_eq!(
