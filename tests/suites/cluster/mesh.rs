@@ -316,6 +316,21 @@ const LINES: &str = "
     config delete -kind zz -name b
 ";
 
+/// Deliberate differences: the command, the words of Consul, and ours.
+const OWN_WORDS: &[(&str, &str, &str)] = &[
+    (
+        "connect ca set-config",
+        "unexpected end of JSON input",
+        "EOF while parsing an object at line 1 column 1",
+    ),
+    (
+        "intention create",
+        "unexpected EOF",
+        "FOLDER/broken.json: EOF while parsing an object at line 1 column 1",
+    ),
+    ("intention delete", "Error reading", "Error deleting"),
+];
+
 const FILES: &[(&str, &str)] = &[
     ("broken.json", "{"),
     ("bogus.json", r#"{"Provider": "bogus"}"#),
@@ -377,17 +392,15 @@ fn mesh_commands_have_the_same_output_as_consul() {
     for line in LINES.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let line = line.replace("FOLDER", &dir.path().display().to_string());
         let words: Vec<&str> = line.split_whitespace().collect();
-        let theirs = printed(&oracle, &servers[0], &words);
+        let mut theirs = printed(&oracle, &servers[0], &words);
         let own = printed(&ours, &servers[1], &words);
-        // Our parser has its own words, and a failed deletion is not called a read.
-        let is_same = if line.ends_with("broken.json") {
-            [&theirs, &own].iter().all(|it| it.starts_with("Some(1)") && it.contains("Error"))
-        } else if line.starts_with("intention delete") {
-            own == theirs.replace("Error reading", "Error deleting")
-        } else {
-            own == theirs
-        };
-        if !is_same {
+        for (command, their_words, our_words) in OWN_WORDS {
+            if line.starts_with(command) {
+                let our_words = our_words.replace("FOLDER", &dir.path().display().to_string());
+                theirs = theirs.replace(their_words, &our_words);
+            }
+        }
+        if own != theirs {
             different.push_str(&format!("{line}\n  Consul: {theirs}\n  ours:   {own}\n"));
         }
     }

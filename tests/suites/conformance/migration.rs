@@ -300,15 +300,6 @@ fn compared(agent: &Agent, question: &str) -> Value {
         }
         _ => {}
     }
-    if question.starts_with("health/service/") {
-        // Concord only shows the values of headers in the lists of checks.
-        let rows = value.as_array_mut().into_iter().flatten();
-        for check in rows.filter_map(|row| row["Checks"].as_array_mut()).flatten() {
-            if let Some(header) = check.pointer_mut("/Definition/Header/A") {
-                header.take();
-            }
-        }
-    }
     if question.starts_with("connect/intentions") {
         strip_computed_fields(&mut value);
     }
@@ -478,7 +469,14 @@ fn a_server_answers_as_the_consul_whose_snapshot_it_was_given() {
     assert_eq!(restored, "Restored snapshot\n");
 
     let questions = Vec::from_iter(QUESTIONS.iter().filter(|question| has_endpoint(question)));
-    let wanted: Vec<Value> = questions.iter().map(|question| compared(&theirs, question)).collect();
+    let expected = |question: &str| {
+        let text = compared(&theirs, question).to_string();
+        // Concord only shows the values of headers in the lists of checks.
+        let shown = if question.starts_with("health/service/") { "<hidden>" } else { "b" };
+        let text = text.replace(r#"{"A":["b"]}"#, &format!(r#"{{"A":["{shown}"]}}"#));
+        serde_json::from_str(&text).expect("JSON")
+    };
+    let wanted: Vec<Value> = questions.iter().map(|question| expected(question)).collect();
     for lives in 1..=2 {
         let found =
             questions.iter().map(|question| compared(&ours, question)).zip(&wanted).zip(&questions);
