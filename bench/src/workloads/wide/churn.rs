@@ -1,6 +1,6 @@
 //! Memory of a server in which objects with new names come and go, as with short-lived jobs.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
@@ -13,6 +13,9 @@ use crate::workloads::WorkloadSettings;
 
 /// Number of measurements, at equal intervals.
 const PARTS: u32 = 10;
+
+/// Time between the starts of two jobs. Memory follows their rate, so that must not vary.
+const INTERVAL: Duration = Duration::from_millis(25);
 
 /// Life of one job up to its DNS query. `{id}` is the object that was created last.
 const START: &[&str] = &[
@@ -42,8 +45,10 @@ pub async fn run(cluster: &mut Cluster, settings: WorkloadSettings) -> Result<Me
     let mut driver = Driver::new(cluster, Size::new(1, 1)).await?;
     let mut metrics = vec![Metric::new("churn, before: memory", Unit::Mb, server.memory_mb()?)];
     let (started, mut jobs) = (Instant::now(), 0_u32);
+    let mut starts = tokio::time::interval(INTERVAL);
     for part in 1..=PARTS {
         while started.elapsed() < settings.time * part / PARTS {
+            starts.tick().await;
             driver.choose_input();
             for request in START {
                 if request.starts_with("GET") {
