@@ -330,7 +330,7 @@ impl RunningServer {
         if self.raft.is_leader() {
             self.raft.handover().await;
         }
-        self.listener.drain().await;
+        self.listener.drain(|| self.raft.is_leader()).await;
     }
 
     /// Stops the RPC listener and then Raft.

@@ -38,13 +38,16 @@ impl Drain {
     }
 
     /// Ends all connections. Returns false if some have not finished their writes in time.
-    pub async fn run(&self) -> bool {
+    ///
+    /// A leader ends them at once, because the other servers can no longer forward to it.
+    pub async fn run(&self, is_leader: impl Fn() -> bool) -> bool {
         self.started.cancel();
         self.connections.close();
         let count = u32::try_from(self.connections.len()).unwrap_or(u32::MAX);
         let end = Instant::now() + DISMISSAL_TIME_MAX;
         let mut ticks = interval(DISMISSAL_INTERVAL.min(DISMISSAL_TIME_MAX / count.max(1)));
-        while self.connections.len() > DISMISSED_AT_ONCE && ticks.tick().await < end {
+        while self.connections.len() > DISMISSED_AT_ONCE && !is_leader() && ticks.tick().await < end
+        {
             self.turns.add_permits(1);
         }
         self.turns.close();
@@ -61,8 +64,9 @@ mod tests {
 
     use super::*;
 
-    /// Returns the sorted times at which the agents of a stopping server leave.
-    async fn departures(agents: usize) -> Vec<Duration> {
+    /// Returns the sorted times at which the agents of a stopping server leave. The server becomes
+    /// the leader after `leads_after`.
+    async fn departures(agents: usize, leads_after: Duration) -> Vec<Duration> {
         let (drain, start) = (Arc::new(Drain::new()), Instant::now());
         let tasks = JoinSet::from_iter((0..agents).map(|_| {
             let (drain, tracked) = (Arc::clone(&drain), drain.connections.token());
@@ -72,7 +76,7 @@ mod tests {
                 start.elapsed()
             }
         }));
-        assert!(drain.run().await);
+        assert!(drain.run(|| start.elapsed() >= leads_after).await);
         let mut times = tasks.join_all().await;
         times.sort();
         times
@@ -80,14 +84,17 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn few_agents_leave_at_once() {
-        assert!(departures(0).await.is_empty());
-        assert_eq!(departures(DISMISSED_AT_ONCE).await.last(), Some(&Duration::ZERO));
+        assert!(departures(0, Duration::MAX).await.is_empty());
+        assert_eq!(
+            departures(DISMISSED_AT_ONCE, Duration::MAX).await.last(),
+            Some(&Duration::ZERO)
+        );
     }
 
     #[tokio::test(start_paused = true)]
     async fn many_agents_leave_evenly_and_in_time() {
         for (agents, per_second) in [(1000, 250), (30_000, 2000)] {
-            let times = departures(agents).await;
+            let times = departures(agents, Duration::MAX).await;
             let burst = per_second + DISMISSED_AT_ONCE + 10;
             assert!(times.windows(burst).all(|it| it[burst - 1] >= it[0] + Duration::from_secs(1)));
             assert!(times[agents - 1] <= Duration::from_secs((agents / per_second) as u64));
@@ -95,9 +102,16 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_leader_does_not_delay_its_stop() {
+        for leads_after in [Duration::ZERO, Duration::from_secs(1)] {
+            assert_eq!(departures(1000, leads_after).await.last(), Some(&leads_after));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn connections_that_never_end_do_not_keep_the_server_running() {
         let drain = Drain::new();
         let _stuck = Vec::from_iter((0..1000).map(|_| drain.connections.token()));
-        assert!(!drain.run().await);
+        assert!(!drain.run(|| false).await);
     }
 }

@@ -313,9 +313,9 @@ impl Listener {
     }
 
     /// Sends all callers to other servers, once their writes in progress have finished. The
-    /// connections of Raft stay open.
-    pub async fn drain(&self) {
-        if !self.drain.run().await {
+    /// connections of Raft stay open. Client agents leave gradually, unless this server `is_leader`.
+    pub async fn drain(&self, is_leader: impl Fn() -> bool) {
+        if !self.drain.run(is_leader).await {
             tracing::warn!("timed out waiting for the writes of other agents to finish");
         }
     }

@@ -256,16 +256,7 @@ impl Selection {
             let (current, found_at) = self.with_state(|it| (it.current.clone(), it.found_at));
             current.and_then(|id| self.answered_at(&id)).max(found_at)
         };
-        let mut since = Instant::now();
-        loop {
-            sleep_until(since + time.saturating_sub(ROUTE_CHECK_INTERVAL)).await;
-            // After a pause of this process, the overdue check gets this last part of the time.
-            sleep(ROUTE_CHECK_INTERVAL).await;
-            match last_answer() {
-                Some(at) if at > since => since = at,
-                Some(_) | None => return,
-            }
-        }
+        until_silent(time, last_answer).await;
     }
 
     /// Checks soon whether any server works.
@@ -395,6 +386,24 @@ impl Selection {
     /// Returns the availability of a server; `None` if it does not respond.
     async fn probe(&self, server: &KnownServer) -> Option<Availability> {
         self.pool.check(target(server, ConnectionKind::Requests), self.is_avoided(&server.id)).await
+    }
+}
+
+/// Waits until `time` has passed since the latest result of `last_answer`. It asks each second,
+/// because the time of an answer is lost with its connection.
+pub(crate) async fn until_silent(time: Duration, last_answer: impl Fn() -> Option<Instant>) {
+    let mut since = Instant::now();
+    loop {
+        // After a pause of this process, the overdue check gets this last part of the time.
+        let last_part = since + time.saturating_sub(ROUTE_CHECK_INTERVAL);
+        let is_last = Instant::now() >= last_part;
+        let next = Instant::now() + ROUTE_CHECK_INTERVAL;
+        sleep_until(if is_last { next } else { next.min(last_part) }).await;
+        match last_answer() {
+            Some(at) if at > since => since = at,
+            _ if is_last => return,
+            _ => {}
+        }
     }
 }
 

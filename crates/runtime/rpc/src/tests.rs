@@ -352,3 +352,14 @@ async fn a_backlog_is_written_without_yielding_for_each_batch() {
     }
     assert_eq!(frames.capacity(), frames.max_capacity());
 }
+
+#[tokio::test(start_paused = true)]
+async fn silence_counts_from_an_answer_whose_connection_has_ended() {
+    let [time, answer, closed] = [14_000, 10_500, 12_500].map(Duration::from_millis);
+    let start = Instant::now();
+    let last_answer = || (answer..closed).contains(&start.elapsed()).then(|| start + answer);
+    crate::selection::until_silent(time, last_answer).await;
+    assert_eq!(start.elapsed(), answer + time);
+    crate::selection::until_silent(time, || None).await;
+    assert_eq!(start.elapsed(), answer + 2 * time);
+}
