@@ -114,10 +114,13 @@ fn answers(input: impl BufRead) -> impl Iterator<Item = Answer> {
     input.lines().map(|line| serde_json::from_str(&line.expect("a line")).expect("an answer"))
 }
 
-/// Returns true for a token that expires, and for the check with which the leader soon marks the
-/// client agent of the snapshot, which does not run.
+/// Returns true for a token that expires, for a replaced root, which the leader removes after some
+/// days, and for the check with which it soon marks the client agent of the snapshot, which does not
+/// run.
 fn is_temporary(object: &Json) -> bool {
-    object["ExpirationTime"].is_string() || object["CheckID"] == "serfProbe"
+    object["ExpirationTime"].is_string()
+        || (object["SigningKeyID"].is_string() && object["Active"] == false)
+        || object["CheckID"] == "serfProbe"
 }
 
 fn remove_temporary(body: &mut Json) {
@@ -204,12 +207,13 @@ fn a_restored_server_answers_like_consul_and_exports_what_it_got() {
 }
 
 /// Returns false for the records that a running server changes: its own node, tokens that expire,
-/// and the built-in objects.
+/// replaced roots and the built-in objects.
 fn is_left_alone(record: &Value) -> bool {
     let text = |path| if let Value::Text(text) = record.at(path) { text.as_str() } else { "" };
     text("Node") != "s1"
         && text("Check.CheckID") != "serfProbe"
         && record.at("ExpirationTime").is_zero()
+        && (text("SigningKeyID").is_empty() || !record.at("Active").is_zero())
         && !text("ID").starts_with("00000000-0000-0000-0000-")
         && !["anonymous", super::server::TOKEN].contains(&text("SecretID"))
 }
