@@ -13,8 +13,10 @@ use tests::{Agent, Program, eventually};
 use crate::data_directory::copy;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-const SETTINGS: [&str; 3] = [
+const SETTINGS: [&str; 4] = [
     "-node=fixture",
+    // By default, the history of a fixture would expire a week after its creation.
+    r#"-hcl=history { retention = "876000h" }"#,
     "-hcl=connect { enabled = true }",
     r#"-hcl=acl { enabled = true default_policy = "deny" enable_token_persistence = true
         tokens { initial_management = "root" default = "root" } }"#,
