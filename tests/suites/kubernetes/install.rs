@@ -112,9 +112,11 @@ fn has_the_values_of_the_chart(environment: &Environment) -> Result<()> {
     let cluster = environment.kubectl.get(&["consulcluster/small", "-n", "concord-system"])?;
     ensure!(cluster["spec"]["acl"]["anonymous"] == "CatalogRead", "{cluster}");
     ensure!(cluster["status"].to_string().contains("stubDomains"), "no recipe: {cluster}");
-    for type_ in ["DNSReady", "Secure", "MeshSecure", "Stalled"] {
+    for type_ in ["DNSReady", "Secure", "Stalled"] {
         ensure!(!condition(&cluster, type_), "{type_}: {cluster}");
     }
+    let wait = "wait -n concord-system --for=condition=MeshSecure cc/small --timeout=300s";
+    environment.kubectl.run(&Vec::from_iter(wait.split(' ')))?;
     for pod in environment.kubectl.list(&["pods", "-n", "concord-system"])? {
         ensure!(pod["spec"]["imagePullSecrets"] == json!([{"name": "login"}]), "{pod}");
     }
