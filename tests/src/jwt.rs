@@ -1,9 +1,9 @@
 //! Issuer of JWTs.
 
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ring::rand::SystemRandom;
-use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _};
 use serde_json::{Value, json};
 
 /// A key pair that signs tokens.
@@ -27,10 +27,8 @@ impl Signer {
     #[must_use]
     pub fn new() -> Self {
         let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
-        let rng = SystemRandom::new();
-        let ring =
-            EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &pair.serialize_der(), &rng);
-        Self { key: ring.expect("a key"), public_key: pair.public_key_pem() }
+        let key = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &pair.serialize_der());
+        Self { key: key.expect("a key"), public_key: pair.public_key_pem() }
     }
 
     /// Returns a signed token with these claims.

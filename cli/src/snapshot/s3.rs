@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use aws_lc_rs::digest::{Context, SHA256};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -23,7 +24,6 @@ use object_store::client::{
 };
 use object_store::list::{PaginatedListOptions, PaginatedListStore as _};
 use object_store::{BackoffConfig, ClientOptions, ObjectStoreExt as _, RetryConfig};
-use ring::digest::{Context, SHA256};
 use serde::Deserialize;
 use tokio::fs::File;
 use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _, AsyncWriteExt as _};

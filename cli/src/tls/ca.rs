@@ -5,9 +5,7 @@ use rcgen::{
     BasicConstraints, DnType, GeneralSubtree, IsCa, KeyUsagePurpose, NameConstraints, SanType,
 };
 
-use super::files::{
-    certificate_params, key_pem, new_key, refuse_existing, save_certificate, save_key,
-};
+use super::files::{certificate_params, new_key, refuse_existing, save_certificate, save_key};
 use crate::command::{Command, Outcome, Report, Run, SharedFlags};
 use crate::flags::{Flag, Parsed, ValueKind};
 
@@ -87,7 +85,7 @@ fn create(parsed: &Parsed) -> Outcome {
             Some(NameConstraints { permitted_subtrees, excluded_subtrees: Vec::new() });
     }
     let certificate = params.self_signed(&key).context(failed)?;
-    save_certificate(&cert_file, &super::files::pem("CERTIFICATE", certificate.der()))?;
-    save_key(&key_file, &key_pem(&key)?)?;
+    save_certificate(&cert_file, &certificate.pem())?;
+    save_key(&key_file, &connect_ca::key_pem(&key))?;
     Ok(Report::lines([format!("==> Saved {cert_file}"), format!("==> Saved {key_file}")]))
 }

@@ -9,7 +9,7 @@ use client::tls::{parse_certificates, parse_key, presenter};
 use rcgen::{DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, SanType};
 use rustls_pki_types::PrivateKeyDer;
 
-use super::files::{certificate_params, key_pem, new_key, pem, save_certificate, save_key};
+use super::files::{certificate_params, new_key, save_certificate, save_key};
 use crate::command::{Command, Outcome, Report, Run, SharedFlags};
 use crate::flags::{Flag, Parsed, ValueKind};
 
@@ -164,8 +164,8 @@ fn create(parsed: &Parsed) -> Outcome {
     params.subject_alt_names = names;
     let certificate = params.signed_by(&key, &issuer).context(failed)?;
     let (cert_file, key_file) = free_names(&format!("{dc}-{}-{domain}", role.word()));
-    save_certificate(&cert_file, &pem("CERTIFICATE", certificate.der()))?;
-    save_key(&key_file, &key_pem(&key)?)?;
+    save_certificate(&cert_file, &certificate.pem())?;
+    save_key(&key_file, &connect_ca::key_pem(&key))?;
     let mut lines = Vec::new();
     if role == Role::Server {
         lines.extend(WARNING.lines().map(str::to_owned));

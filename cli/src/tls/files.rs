@@ -1,5 +1,4 @@
-//! Shared parts of both commands: PEM files that are never overwritten, keys in Consul's format,
-//! and lifetimes.
+//! Shared parts of both commands: PEM files that are never overwritten, keys and lifetimes.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -8,25 +7,16 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use base64::Engine as _;
 use client::os_error_text;
 use model::digest::sha256;
 use rcgen::{CertificateParams, KeyIdMethod, KeyPair, PublicKeyData as _, SerialNumber};
 
 /// Maximum validity in days, because dates after the year 9999 cannot be encoded.
 const DAYS_MAX: u64 = 36_500;
-/// Letters on a line of PEM.
-const LINE: usize = 64;
 /// File mode of private keys.
 const KEY_MODE: u32 = 0o600;
 /// File mode of certificates.
 const CERT_MODE: u32 = 0o644;
-
-/// The beginning of an EC private key in PKCS #8 as `ring` makes it: version, then 32 bytes of key
-/// follow.
-const EC_KEY_START: &[u8] = &[0x02, 0x01, 0x01, 0x04, 0x20];
-/// Bytes of a P-256 private key.
-const EC_KEY_SIZE: usize = 32;
 
 /// Creates a new P-256 key.
 pub(super) fn new_key() -> Result<KeyPair> {
@@ -49,35 +39,6 @@ pub(super) fn certificate_params(days: u64, key: &KeyPair) -> Result<(Certificat
     params.key_identifier_method =
         KeyIdMethod::PreSpecified(sha256(key.subject_public_key_info()).as_ref().to_vec());
     Ok((params, serial))
-}
-
-/// Returns the key in the form that Consul writes and every TLS program reads: SEC 1.
-pub(super) fn key_pem(key: &KeyPair) -> Result<String> {
-    let pkcs8 = key.serialized_der();
-    let at = pkcs8.windows(EC_KEY_START.len()).position(|window| window == EC_KEY_START);
-    let secret = at.and_then(|at| pkcs8.get(at + EC_KEY_START.len()..)?.get(..EC_KEY_SIZE));
-    let secret = secret.context("the new key has an unknown form")?;
-    let mut der = vec![0x30, 0x77, 0x02, 0x01, 0x01, 0x04, 0x20];
-    der.extend_from_slice(secret);
-    // The curve P-256, by its object identifier, then the public key as a bit string.
-    der.extend_from_slice(&[
-        0xa0, 0x0a, 0x06, 0x08, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07,
-    ]);
-    der.extend_from_slice(&[0xa1, 0x44, 0x03, 0x42, 0x00]);
-    der.extend_from_slice(key.der_bytes());
-    Ok(pem("EC PRIVATE KEY", &der))
-}
-
-/// Bytes as PEM.
-pub(super) fn pem(label: &str, der: &[u8]) -> String {
-    let text = base64::engine::general_purpose::STANDARD.encode(der);
-    let mut pem = format!("-----BEGIN {label}-----\n");
-    for line in text.as_bytes().chunks(LINE) {
-        pem.push_str(&String::from_utf8_lossy(line));
-        pem.push('\n');
-    }
-    pem.push_str(&format!("-----END {label}-----\n"));
-    pem
 }
 
 /// Writes a certificate into a file that must be new.

@@ -429,8 +429,8 @@ fn an_unsupported_key_is_named_before_vault_is_changed() {
     (config["PrivateKeyType"], config["PrivateKeyBits"]) = (json!("ec"), json!(224));
     let refused = set_config(&agent, &config).unwrap_err();
     assert!(refused.contains("a key on P-224") && vault.mounts().issuers.is_empty(), "{refused}");
-    let root = include_str!("../../data/p521-root.pem").to_owned();
+    let root = include_str!("../../data/p224-root.pem").to_owned();
     vault.mounts().issuers.insert("root".to_owned(), (root, KeyPair::generate().expect("a key")));
     let refused = set_config(&agent, &vault.config("s.token")).unwrap_err();
-    assert!(refused.contains("a key on P-521") && vault.mounts().new_key.is_none(), "{refused}");
+    assert!(refused.contains("a key on P-224") && vault.mounts().new_key.is_none(), "{refused}");
 }

@@ -96,8 +96,8 @@ fn handshake_hint(error: &io::Error) -> &'static str {
     match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         // The alert does not say what the server is missing.
         Some(rustls::Error::AlertReceived(HandshakeFailure | InsufficientSecurity)) => {
-            "; unless the server requires a client certificate, it has a P-521 key, or only ciphers \
-             with CBC or without ECDHE, which are not supported"
+            "; unless the server requires a client certificate, it only has ciphers with CBC or \
+             without ECDHE, which are not supported"
         }
         Some(rustls::Error::AlertReceived(ProtocolVersion)) => {
             "; the server must support TLS 1.2 or 1.3"
@@ -111,7 +111,7 @@ fn certificate_hint(defect: &CertificateError) -> &'static str {
     match defect {
         CertificateError::UnsupportedSignatureAlgorithmContext { .. }
         | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
-            "; P-521 keys and SHA-1 signatures are not supported, also in the issuers of a certificate"
+            "; SHA-1 signatures are not supported, also in the issuers of a certificate"
         }
         _ => "",
     }

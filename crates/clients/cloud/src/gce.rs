@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
+use aws_lc_rs::signature::{RSA_PKCS1_SHA256, RsaKeyPair};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use client::fetch::{Sent, encoded, form};
 use model::Json;
-use ring::signature::{RSA_PKCS1_SHA256, RsaKeyPair};
 use rustls_pki_types::PrivatePkcs8KeyDer;
 use rustls_pki_types::pem::PemObject as _;
 use serde::Deserialize;
@@ -213,8 +213,8 @@ fn signed(claims: &Json, key: &str) -> Result<String, CredentialsError> {
     let key = RsaKeyPair::from_pkcs8(key.secret_pkcs8_der()).map_err(|_| CredentialsError::Key)?;
     let part = |json: &Json| URL_SAFE_NO_PAD.encode(json.to_string());
     let text = format!("{}.{}", part(&json!({"alg": "RS256", "typ": "JWT"})), part(claims));
-    let mut signature = vec![0; key.public().modulus_len()];
-    let random = ring::rand::SystemRandom::new();
+    let mut signature = vec![0; key.public_modulus_len()];
+    let random = aws_lc_rs::rand::SystemRandom::new();
     key.sign(&RSA_PKCS1_SHA256, &random, text.as_bytes(), &mut signature)
         .map_err(|_| CredentialsError::Key)?;
     Ok(format!("{text}.{}", URL_SAFE_NO_PAD.encode(signature)))

@@ -2,11 +2,11 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use aws_lc_rs::hmac;
 use base64::Engine as _;
 use client::fetch::{Sent, encoded, form};
 use model::digest::sha256;
 use model::hex;
-use ring::hmac;
 use serde::Deserialize;
 use serde_json::json;
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read};
 
+use aws_lc_rs::digest::{Context, SHA256};
 use flate2::bufread::GzDecoder;
 use model::hex;
-use ring::digest::{Context, SHA256};
 use state::ReadLimits;
 
 use super::tar::{BLOCK, Entry};

@@ -4,12 +4,12 @@
 
 use std::io::{self, BufWriter, Write};
 
+use aws_lc_rs::digest::{Context, SHA256};
 use base64::Engine as _;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use model::digest::sha256;
 use model::hex;
-use ring::digest::{Context, SHA256};
 
 use super::read::Opened;
 use super::tar::{BLOCK, Entry};

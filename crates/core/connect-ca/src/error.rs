@@ -26,7 +26,7 @@ pub enum CaError {
     Foreign(&'static str),
     /// The signatures of an authority cannot be verified.
     #[error(
-        "the certificate authority uses {0}, which is not supported: use a key on P-256 or P-384, or an RSA key with at least 2048 bits"
+        "the certificate authority uses {0}, which is not supported: use a key on P-256, P-384 or P-521, or an RSA key with at least 2048 bits"
     )]
     Unsupported(String),
     /// There is no active root.
@@ -45,7 +45,7 @@ pub enum PairError {
     Certificate(#[from] x509_parser::nom::Err<x509_parser::error::X509Error>),
     /// The key is invalid, or of an unsupported type.
     #[error(
-        "failed to parse private key PEM: it must be an RSA key, or an EC key on P-256 or P-384"
+        "failed to parse private key PEM: it must be an RSA key, or an EC key on P-256, P-384 or P-521"
     )]
     Key,
     /// The certificate is for another key.

@@ -79,11 +79,16 @@ pub fn is_signed_by(certificate: &str, issuer: &str) -> Result<bool, CaError> {
     };
     let (kind, bits) = public_kind(&issuer);
     check_key_kind(kind, bits)?;
-    match certificate.verify_signature(Some(issuer.public_key())) {
-        Err(X509Error::SignatureUnsupportedAlgorithm) => Err(CaError::Unsupported(format!(
-            "the signature algorithm {}",
-            certificate.signature_algorithm.algorithm
-        ))),
+    let (algorithm, signature) = (&certificate.signature_algorithm, &certificate.signature_value);
+    match keys::verify(
+        issuer.public_key(),
+        algorithm,
+        signature,
+        certificate.tbs_certificate.as_ref(),
+    ) {
+        Err(X509Error::SignatureUnsupportedAlgorithm) => {
+            Err(CaError::Unsupported(format!("the signature algorithm {}", algorithm.algorithm)))
+        }
         verified => Ok(verified.is_ok()),
     }
 }

@@ -1,27 +1,25 @@
-//! Private keys. Accepted formats are PKCS #8 and SEC 1 (as written by `openssl ecparam -genkey`);
-//! clients expect SEC 1.
+//! Keys and signatures. Private keys are accepted as PKCS #8, PKCS #1 and SEC 1 (as written by
+//! `openssl ecparam -genkey`); clients expect SEC 1.
 
-use rcgen::{
-    KeyPair, PKCS_ECDSA_P256_SHA256, PKCS_ECDSA_P384_SHA384, PKCS_RSA_SHA256, PublicKeyData,
+use aws_lc_rs::encoding::{AsDer as _, EcPrivateKeyRfc5915Der, Pkcs8V1Der};
+use aws_lc_rs::signature::{
+    ECDSA_P256_SHA256_ASN1_SIGNING, ECDSA_P384_SHA384_ASN1_SIGNING, ECDSA_P521_SHA256_ASN1,
+    ECDSA_P521_SHA384_ASN1, ECDSA_P521_SHA512_ASN1, ECDSA_P521_SHA512_ASN1_SIGNING, EcdsaKeyPair,
+    RsaKeyPair, UnparsedPublicKey,
 };
-use ring::digest;
+use rcgen::{
+    KeyPair, PKCS_ECDSA_P256_SHA256, PKCS_ECDSA_P384_SHA384, PKCS_ECDSA_P521_SHA512, PKCS_ED25519,
+    PKCS_RSA_SHA256, PublicKeyData, RsaKeySize,
+};
+use x509_parser::asn1_rs::BitString;
+use x509_parser::error::X509Error;
+use x509_parser::oid_registry::{
+    OID_NIST_EC_P521, OID_SIG_ECDSA_WITH_SHA256, OID_SIG_ECDSA_WITH_SHA384,
+    OID_SIG_ECDSA_WITH_SHA512,
+};
+use x509_parser::x509::{AlgorithmIdentifier, SubjectPublicKeyInfo};
 
 use super::error::CaError;
-use super::rsa;
-
-const SEQUENCE: u8 = 0x30;
-const INTEGER: u8 = 0x02;
-const OCTETS: u8 = 0x04;
-const BITS: u8 = 0x03;
-const EC_PUBLIC_KEY: &[u8] = &[0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01];
-const P256: &[u8] = &[0x06, 0x08, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07];
-const P384: &[u8] = &[0x06, 0x05, 0x2b, 0x81, 0x04, 0x00, 0x22];
-const RSA: &[u8] = &[0x06, 0x09, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x01, 0x05, 0x00];
-const ZERO: &[u8] = &[0x02, 0x01, 0x00];
-const ONE: &[u8] = &[0x02, 0x01, 0x01];
-
-/// Attempts to generate an RSA key, each of which fails very rarely.
-const RSA_ATTEMPTS: usize = 4;
 
 /// Type and size of a key that the servers can generate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,29 +28,23 @@ pub enum KeyKind {
     P256,
     /// A key on the curve P-384.
     P384,
-    /// An RSA key with this number of bits. Generating it can take seconds.
-    Rsa(u32),
+    /// A key on the curve P-521.
+    P521,
+    /// An RSA key with 2048 bits.
+    Rsa2048,
+    /// An RSA key with 4096 bits. Generating it can take seconds.
+    Rsa4096,
 }
 
 /// Generates a key.
 pub(super) fn generate(kind: KeyKind) -> Result<KeyPair, CaError> {
-    let key = match kind {
+    Ok(match kind {
         KeyKind::P256 => KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256),
         KeyKind::P384 => KeyPair::generate_for(&PKCS_ECDSA_P384_SHA384),
-        KeyKind::Rsa(bits) => {
-            let numbers = (0..RSA_ATTEMPTS).find_map(|_| rsa::generate(bits));
-            let numbers = numbers.ok_or(rcgen::Error::KeyGenerationUnavailable)?;
-            let numbers = numbers.map(|number| integer(&number)).concat();
-            KeyPair::try_from(pkcs8(RSA, &tagged(SEQUENCE, &[ZERO, &numbers].concat())))
-        }
-    };
-    Ok(key?)
-}
-
-/// Encodes a positive number without leading zeros as a DER element.
-fn integer(bytes: &[u8]) -> Vec<u8> {
-    let sign: &[u8] = if bytes.first().is_some_and(|first| *first < 0x80) { &[] } else { &[0] };
-    tagged(INTEGER, &[sign, bytes].concat())
+        KeyKind::P521 => KeyPair::generate_for(&PKCS_ECDSA_P521_SHA512),
+        KeyKind::Rsa2048 => KeyPair::generate_rsa_for(&PKCS_RSA_SHA256, RsaKeySize::_2048),
+        KeyKind::Rsa4096 => KeyPair::generate_rsa_for(&PKCS_RSA_SHA256, RsaKeySize::_4096),
+    }?)
 }
 
 /// Parses a private key.
@@ -66,61 +58,49 @@ pub(super) fn read(pem: &str) -> Result<KeyPair, CaError> {
         .filter_map(Result::ok)
         .find(|block| block.label.ends_with("PRIVATE KEY"))
         .ok_or_else(|| wrong("no PEM-encoded data found"))?;
-    let der = block.contents;
-    let candidates = match block.label.as_str() {
-        "EC PRIVATE KEY" => {
-            [P256, P384].map(|curve| pkcs8(&[EC_PUBLIC_KEY, curve].concat(), &der)).to_vec()
-        }
-        "RSA PRIVATE KEY" => vec![pkcs8(RSA, &der)],
-        "PRIVATE KEY" => vec![der],
+    // Keys are stored as PKCS #8.
+    let der = match block.label.as_str() {
+        "EC PRIVATE KEY" => from_sec1(&block.contents),
+        "RSA PRIVATE KEY" => from_pkcs1(&block.contents),
+        "PRIVATE KEY" => Some(block.contents),
         other => return Err(wrong(&format!("unknown PEM block type for signing key: {other}"))),
     };
-    let found = candidates.iter().find_map(|der| KeyPair::try_from(der.as_slice()).ok());
-    found.ok_or_else(|| {
-        wrong("it must be an RSA key, or an EC key on P-256 or P-384 that has its public part")
-    })
+    // The library also reads keys for ML-DSA, whose signatures Envoy cannot verify.
+    let supported = [
+        &PKCS_ECDSA_P256_SHA256,
+        &PKCS_ECDSA_P384_SHA384,
+        &PKCS_ECDSA_P521_SHA512,
+        &PKCS_ED25519,
+        &PKCS_RSA_SHA256,
+    ];
+    let key = der.and_then(|der| KeyPair::try_from(der).ok());
+    key.filter(|key| supported.contains(&key.algorithm()))
+        .ok_or_else(|| wrong("it must be an RSA key, or an EC key on P-256, P-384 or P-521"))
 }
 
-/// Encodes a key of an algorithm as PKCS #8.
-fn pkcs8(algorithm: &[u8], key: &[u8]) -> Vec<u8> {
-    tagged(SEQUENCE, &[ZERO, &tagged(SEQUENCE, algorithm), &tagged(OCTETS, key)].concat())
+fn from_sec1(der: &[u8]) -> Option<Vec<u8>> {
+    let curves = [
+        &ECDSA_P256_SHA256_ASN1_SIGNING,
+        &ECDSA_P384_SHA384_ASN1_SIGNING,
+        &ECDSA_P521_SHA512_ASN1_SIGNING,
+    ];
+    let key = curves.into_iter().find_map(|it| EcdsaKeyPair::from_private_key_der(it, der).ok())?;
+    Some(key.to_pkcs8v1().ok()?.as_ref().to_vec())
 }
 
-/// Encodes a DER element.
-fn tagged(tag: u8, content: &[u8]) -> Vec<u8> {
-    let length = content.len().to_be_bytes();
-    let significant: Vec<u8> = length.into_iter().skip_while(|byte| *byte == 0).collect();
-    let mut element = vec![tag];
-    match significant.as_slice() {
-        [] => element.push(0),
-        [short @ 0..0x80] => element.push(*short),
-        long => {
-            // The length has at most eight bytes.
-            element.push(0x80 | long.len() as u8);
-            element.extend(long);
-        }
-    }
-    element.extend(content);
-    element
+fn from_pkcs1(der: &[u8]) -> Option<Vec<u8>> {
+    let key: Pkcs8V1Der<'_> = RsaKeyPair::from_der(der).ok()?.as_der().ok()?;
+    Some(key.as_ref().to_vec())
 }
 
-/// Encodes a P-256 key as PEM with the label `EC PRIVATE KEY`. Other keys stay in PKCS #8.
-pub(super) fn to_pem(key: &KeyPair) -> String {
-    // The private part follows the first 32-byte header after the algorithm.
-    const PRIVATE: &[u8] = &[0x02, 0x01, 0x01, 0x04, 0x20];
-    let der = key.serialized_der();
-    let offset = der
-        .windows(PRIVATE.len())
-        .position(|window| window == PRIVATE)
-        .map(|at| at + PRIVATE.len());
-    let private = offset
-        .and_then(|at| der.get(at..at + 32))
-        .filter(|_| key.is_compatible(&PKCS_ECDSA_P256_SHA256));
-    let Some(private) = private else { return key.serialize_pem() };
-    let public = tagged(BITS, &[&[0], key.public_key_raw()].concat());
-    let body =
-        [ONE, &tagged(OCTETS, private), &tagged(0xa0, P256), &tagged(0xa1, &public)].concat();
-    let pem = pem::Pem::new("EC PRIVATE KEY", tagged(SEQUENCE, &body));
+/// Encodes a key as PEM. A key on P-256 is in SEC 1, like Consul's, and others in
+/// PKCS #8.
+#[must_use]
+pub fn to_pem(key: &KeyPair) -> String {
+    let on_p256 = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, key.serialized_der());
+    let sec1 = on_p256.ok().and_then(|pair| pair.private_key().as_der().ok());
+    let Some(sec1): Option<EcPrivateKeyRfc5915Der<'_>> = sec1 else { return key.serialize_pem() };
+    let pem = pem::Pem::new("EC PRIVATE KEY", sec1.as_ref());
     pem::encode_config(&pem, pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF))
 }
 
@@ -131,10 +111,35 @@ pub(super) fn kind(key: &KeyPair) -> (&'static str, u32) {
         let bits = key.public_key_raw().len() as u32 * 8;
         return ("rsa", bits - bits % 1024);
     }
-    ("ec", if key.is_compatible(&PKCS_ECDSA_P384_SHA384) { 384 } else { 256 })
+    let larger = [(&PKCS_ECDSA_P384_SHA384, 384), (&PKCS_ECDSA_P521_SHA512, 521)];
+    ("ec", larger.into_iter().find(|(curve, _)| key.is_compatible(curve)).map_or(256, |it| it.1))
 }
 
 /// Returns the key ID: the SHA-256 of the public key.
 pub(super) fn id(key: &impl PublicKeyData) -> Vec<u8> {
-    digest::digest(&digest::SHA256, &key.subject_public_key_info()).as_ref().to_vec()
+    model::digest::sha256(key.subject_public_key_info()).as_ref().to_vec()
+}
+
+/// Verifies the signature of a certificate or of a CSR.
+pub(super) fn verify(
+    key: &SubjectPublicKeyInfo<'_>,
+    algorithm: &AlgorithmIdentifier<'_>,
+    signature: &BitString<'_>,
+    message: &[u8],
+) -> Result<(), X509Error> {
+    // The parser verifies all kinds of keys except for these.
+    let curve = key.algorithm.parameters.as_ref().and_then(|it| it.as_oid().ok());
+    if curve != Some(OID_NIST_EC_P521) {
+        return x509_parser::verify::verify_signature(key, algorithm, signature, message);
+    }
+    let known = [
+        (OID_SIG_ECDSA_WITH_SHA256, &ECDSA_P521_SHA256_ASN1),
+        (OID_SIG_ECDSA_WITH_SHA384, &ECDSA_P521_SHA384_ASN1),
+        (OID_SIG_ECDSA_WITH_SHA512, &ECDSA_P521_SHA512_ASN1),
+    ];
+    let found = known.into_iter().find(|(id, _)| *id == algorithm.algorithm);
+    let (_, algorithm) = found.ok_or(X509Error::SignatureUnsupportedAlgorithm)?;
+    UnparsedPublicKey::new(algorithm, &key.subject_public_key.data)
+        .verify(message, &signature.data)
+        .map_err(|_| X509Error::SignatureVerificationError)
 }

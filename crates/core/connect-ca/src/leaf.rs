@@ -102,10 +102,11 @@ pub(super) fn parse(pem: &str) -> Result<Parsed, CaError> {
     let block = block.ok_or_else(|| wrong("no PEM-encoded data found".to_owned()))?;
     let (_, request) = X509CertificationRequest::from_der(&block.contents)
         .map_err(|error| wrong(format!("cannot parse the CSR: {error}")))?;
-    request
-        .verify_signature()
+    let info = &request.certification_request_info;
+    let (algorithm, signature) = (&request.signature_algorithm, &request.signature_value);
+    keys::verify(&info.subject_pki, algorithm, signature, info.raw)
         .map_err(|_| wrong("the CSR is not signed with its own key".to_owned()))?;
-    let key = SubjectPublicKeyInfo::from_der(request.certification_request_info.subject_pki.raw)?;
+    let key = SubjectPublicKeyInfo::from_der(info.subject_pki.raw)?;
     let mut uris = Vec::new();
     let mut names = Vec::new();
     for extension in request.requested_extensions().into_iter().flatten() {

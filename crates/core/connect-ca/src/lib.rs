@@ -17,7 +17,6 @@ mod intermediate;
 mod keys;
 mod leaf;
 mod root;
-mod rsa;
 mod settings;
 
 pub use commands::{change, first_state, initialize, needs_vault, prune, put, reconfigured};
@@ -28,7 +27,7 @@ pub use intermediate::{
     PrimaryRoots, adopt, check_intermediate, is_current, is_fresh, is_signed_by, new_intermediate,
     sign_intermediate,
 };
-pub use keys::KeyKind;
+pub use keys::{KeyKind, to_pem as key_pem};
 pub use leaf::{
     IssuedCertificate, ServerCertificate, Signing, SigningRequest, new_request, server_certificate,
 };

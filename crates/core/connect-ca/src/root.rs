@@ -2,6 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use aws_lc_rs::digest;
 use model::{CaRoot, Json, MeshCa, hex};
 use rcgen::string::{Ia5String, PrintableString, TeletexString};
 use rcgen::{
@@ -9,7 +10,6 @@ use rcgen::{
     KeyIdMethod, KeyPair, KeyUsagePurpose, PublicKeyData, SanType, SerialNumber,
     SubjectPublicKeyInfo,
 };
-use ring::digest;
 use x509_parser::asn1_rs::Tag;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::ParsedExtension;
@@ -92,7 +92,7 @@ pub fn external_root(ca: &MeshCa, pem: &str) -> Result<CaRoot, CaError> {
 /// The message names the curve or the size.
 pub fn check_key_kind(kind: &str, bits: u32) -> Result<(), CaError> {
     match (kind, bits) {
-        ("ec", _) if ![256, 384].contains(&bits) => {
+        ("ec", _) if ![256, 384, 521].contains(&bits) => {
             Err(CaError::Unsupported(format!("a key on P-{bits}")))
         }
         ("rsa", ..2048) => Err(CaError::Unsupported(format!("an RSA key with {bits} bits"))),

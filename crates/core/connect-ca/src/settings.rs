@@ -142,8 +142,9 @@ impl CaSettings {
         let key_kind = match (kind.as_str(), bits) {
             ("" | "ec", 256) => Some(KeyKind::P256),
             ("" | "ec", 384) => Some(KeyKind::P384),
-            ("rsa", 2048) => Some(KeyKind::Rsa(2048)),
-            ("rsa", 4096) => Some(KeyKind::Rsa(4096)),
+            ("" | "ec", 521) => Some(KeyKind::P521),
+            ("rsa", 2048) => Some(KeyKind::Rsa2048),
+            ("rsa", 4096) => Some(KeyKind::Rsa4096),
             _ => None,
         };
         if given.skip_validate {
@@ -174,8 +175,8 @@ impl CaSettings {
 
     /// Returns the kind of the keys that the built-in provider generates.
     pub(super) fn generated_kind(&self) -> Result<KeyKind, CaError> {
-        let reason = "the servers generate only keys of type 'ec' with 256 or 384 bits, and of type \
-                      'rsa' with 2048 or 4096 bits";
+        let reason = "the servers generate only keys of type 'ec' with 256, 384 or 521 bits, and of \
+                      type 'rsa' with 2048 or 4096 bits";
         self.key_kind
             .ok_or_else(|| CaError::Settings(format!("error configuring provider: {reason}")))
     }

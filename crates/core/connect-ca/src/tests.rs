@@ -62,8 +62,11 @@ fn is_chain(pems: &[&str]) -> bool {
     let chain: Vec<_> =
         blocks.iter().map(|block| block.parse_x509().expect("a certificate")).collect();
     chain.windows(2).all(|pair| {
-        pair[0].issuer().as_raw() == pair[1].subject().as_raw()
-            && pair[0].verify_signature(Some(pair[1].public_key())).is_ok()
+        let (signed, key) = (&pair[0], pair[1].public_key());
+        let message = signed.tbs_certificate.as_ref();
+        signed.issuer().as_raw() == pair[1].subject().as_raw()
+            && keys::verify(key, &signed.signature_algorithm, &signed.signature_value, message)
+                .is_ok()
     })
 }
 
@@ -265,7 +268,10 @@ fn keys_are_written_and_read_as_sec1() {
     let key = keys::generate(KeyKind::P256).expect("a key");
     let text = keys::to_pem(&key);
     assert!(text.starts_with("-----BEGIN EC PRIVATE KEY-----\n"), "{text}");
-    assert_eq!(keys::read(&text).expect("readable").public_key_raw(), key.public_key_raw());
+    // Servers store what they read, and other programs trust its label.
+    assert_eq!(keys::read(&text).expect("readable").serialize_pem(), key.serialize_pem());
+    // Version, private part, curve and public part, as OpenSSL writes them.
+    assert_eq!(pem::parse(&text).expect("PEM").contents().len(), 121);
     let large = keys::generate(KeyKind::P384).expect("a key");
     assert_eq!(
         keys::read(&keys::to_pem(&large)).expect("readable").public_key_raw(),
@@ -495,6 +501,25 @@ fn another_kind_of_key_rotates_the_root() {
 }
 
 #[test]
+fn authorities_can_have_keys_on_p521() {
+    let (mut store, first) = begin();
+    let config = json!({"PrivateKeyType": "ec", "PrivateKeyBits": 521});
+    let ca = changed(&mut store, 2, config.clone());
+    let (root, old) = (ca.active_root().expect("a root"), first.active_root().expect("a root"));
+    assert_eq!((root.private_key_type.as_str(), root.private_key_bits), ("ec", 521));
+    let leaf = sign(&ca, &service(&ca, "web"), &[]).expect("signed");
+    assert!(is_chain(&[&leaf.cert_pem, &old.root_cert]));
+
+    let roots = PrimaryRoots { trust_domain: ca.trust_domain(), roots: ca.roots.clone() };
+    let (_, request) = new_intermediate(&roots, &config).expect("a key");
+    let signed = sign_intermediate(&ca, &request, 5, SystemTime::now()).expect("signed");
+    assert!(is_signed_by(&signed, &root.root_cert).expect("supported"));
+    let other = include_str!("../../../../tests/data/p521-root.pem");
+    assert!(is_signed_by(other, other).expect("supported"));
+    assert!(!is_signed_by(&signed, other).expect("supported"));
+}
+
+#[test]
 fn a_configuration_without_a_root_is_found_in_advance() {
     let key = keys::generate(KeyKind::P256).expect("a key").serialize_pem();
     for config in
@@ -503,7 +528,7 @@ fn a_configuration_without_a_root_is_found_in_advance() {
         check_config(&config).expect("a valid configuration");
     }
     for (config, reason) in [
-        (json!({"PrivateKeyBits": 521}), "generate only"),
+        (json!({"PrivateKeyBits": 224}), "generate only"),
         (json!({"PrivateKeyType": "rsa"}), "2048 or 4096"),
         (json!({"PrivateKey": "x"}), "error parsing private key"),
     ] {

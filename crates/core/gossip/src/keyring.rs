@@ -3,17 +3,14 @@
 //! ciphertext with its authentication tag. In streams a header with the length is authenticated as
 //! well.
 
+use std::sync::Arc;
+
 use crate::limits::KEYS_MAX;
 use crate::wire::WireError;
 use crate::wire::stream::seal_head;
-use aes_gcm::aead::consts::U12;
-use aes_gcm::aead::{AeadInOut, KeyInit};
-use aes_gcm::aes::Aes192;
-use aes_gcm::{Aes128Gcm, Aes256Gcm, AesGcm};
+use aws_lc_rs::aead::{AES_128_GCM, AES_192_GCM, AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-
-type Aes192Gcm = AesGcm<Aes192, U12>;
 
 /// Bytes added by encryption: version, nonce and tag.
 pub(crate) const SEAL_OVERHEAD: usize = 1 + NONCE + TAG;
@@ -54,14 +51,7 @@ pub struct Keyring {
 #[derive(Clone)]
 struct Key {
     bytes: Vec<u8>,
-    cipher: Cipher,
-}
-
-#[derive(Clone)]
-enum Cipher {
-    Aes128(Box<Aes128Gcm>),
-    Aes192(Box<Aes192Gcm>),
-    Aes256(Box<Aes256Gcm>),
+    cipher: Arc<LessSafeKey>,
 }
 
 /// Hides the keys, which are secrets.
@@ -73,43 +63,10 @@ impl std::fmt::Debug for Keyring {
 
 impl Key {
     fn new(bytes: &[u8]) -> Result<Key, KeyError> {
-        let size = |_| KeyError::Size;
-        let cipher = match bytes.len() {
-            16 => Cipher::Aes128(Box::new(Aes128Gcm::new_from_slice(bytes).map_err(size)?)),
-            24 => Cipher::Aes192(Box::new(Aes192Gcm::new_from_slice(bytes).map_err(size)?)),
-            32 => Cipher::Aes256(Box::new(Aes256Gcm::new_from_slice(bytes).map_err(size)?)),
-            _ => return Err(KeyError::Size),
-        };
-        Ok(Key { bytes: bytes.to_vec(), cipher })
-    }
-
-    /// Encrypts in place and returns the tag. Returns `None` only if the message exceeds the limit
-    /// of the cipher.
-    fn seal(&self, nonce: &[u8; NONCE], head: &[u8], plain: &mut [u8]) -> Option<[u8; TAG]> {
-        let nonce = nonce.into();
-        let tag = match &self.cipher {
-            Cipher::Aes128(cipher) => cipher.encrypt_inout_detached(nonce, head, plain.into()),
-            Cipher::Aes192(cipher) => cipher.encrypt_inout_detached(nonce, head, plain.into()),
-            Cipher::Aes256(cipher) => cipher.encrypt_inout_detached(nonce, head, plain.into()),
-        };
-        tag.ok().map(Into::into)
-    }
-
-    fn open(&self, nonce: &[u8; NONCE], head: &[u8], sealed: &mut [u8], tag: &[u8; TAG]) -> bool {
-        let nonce = nonce.into();
-        let tag = tag.into();
-        match &self.cipher {
-            Cipher::Aes128(cipher) => {
-                cipher.decrypt_inout_detached(nonce, head, sealed.into(), tag)
-            }
-            Cipher::Aes192(cipher) => {
-                cipher.decrypt_inout_detached(nonce, head, sealed.into(), tag)
-            }
-            Cipher::Aes256(cipher) => {
-                cipher.decrypt_inout_detached(nonce, head, sealed.into(), tag)
-            }
-        }
-        .is_ok()
+        let algorithms = [&AES_128_GCM, &AES_192_GCM, &AES_256_GCM];
+        let algorithm = algorithms.into_iter().find(|it| it.key_len() == bytes.len());
+        let key = algorithm.and_then(|it| UnboundKey::new(it, bytes).ok()).ok_or(KeyError::Size)?;
+        Ok(Key { bytes: bytes.to_vec(), cipher: Arc::new(LessSafeKey::new(key)) })
     }
 }
 
@@ -185,9 +142,9 @@ impl Keyring {
             .keys
             .first()
             .expect("a ring has a key: new() wants one and remove() keeps the first");
-        let tag =
-            key.seal(&nonce, head, &mut sealed[1 + NONCE..]).expect("messages are far below 64 GB");
-        sealed.extend_from_slice(&tag);
+        let (nonce, body) = (Nonce::assume_unique_for_key(nonce), &mut sealed[1 + NONCE..]);
+        let tag = key.cipher.seal_in_place_separate_tag(nonce, Aad::from(head), body);
+        sealed.extend_from_slice(tag.expect("messages are far below 64 GB").as_ref());
         sealed
     }
 
@@ -205,9 +162,14 @@ impl Keyring {
         if version > VERSION {
             return Err(WireError::Undecipherable);
         }
-        let mut plain = body.to_vec();
+        let mut plain = vec![0; body.len()];
         for key in &self.keys {
-            if key.open(nonce, head, &mut plain, tag) {
+            let nonce = Nonce::assume_unique_for_key(*nonce);
+            if key
+                .cipher
+                .open_separate_gather(nonce, Aad::from(head), body, tag, &mut plain)
+                .is_ok()
+            {
                 if version == VERSION_PADDED {
                     let padding = plain.last().map_or(0, |byte| usize::from(*byte));
                     let len = plain.len().checked_sub(padding).ok_or(WireError::Undecipherable)?;
@@ -215,8 +177,6 @@ impl Keyring {
                 }
                 return Ok(plain);
             }
-            // A failed attempt modifies the buffer.
-            plain.copy_from_slice(body);
         }
         Err(WireError::Undecipherable)
     }

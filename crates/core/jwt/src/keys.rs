@@ -1,10 +1,10 @@
 //! Public keys from PEM files and JSON Web Key Sets.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use ring::signature::{
+use aws_lc_rs::signature::{
     self, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm,
 };
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use serde_json::Value;
 use x509_parser::der_parser::Oid;
 use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo, X509Certificate};
@@ -21,6 +21,7 @@ const RSA_ID: &[u64] = &[1, 2, 840, 113_549, 1, 1, 1];
 const EC_ID: &[u64] = &[1, 2, 840, 10_045, 2, 1];
 const P256_ID: &[u64] = &[1, 2, 840, 10_045, 3, 1, 7];
 const P384_ID: &[u64] = &[1, 3, 132, 0, 34];
+const P521_ID: &[u64] = &[1, 3, 132, 0, 35];
 const ED25519_ID: &[u64] = &[1, 3, 101, 112];
 
 /// Public key.
@@ -32,6 +33,8 @@ pub enum PublicKey {
     P256(Vec<u8>),
     /// An uncompressed point on P-384.
     P384(Vec<u8>),
+    /// An uncompressed point on P-521.
+    P521(Vec<u8>),
     /// Ed25519.
     Ed25519(Vec<u8>),
 }
@@ -41,7 +44,7 @@ impl PublicKey {
     /// type never matches.
     #[must_use]
     pub fn verifies(&self, algorithm: Algorithm, message: &[u8], signature: &[u8]) -> bool {
-        use Algorithm::{EdDsa, Es256, Es384, Ps256, Ps384, Ps512, Rs256, Rs384, Rs512};
+        use Algorithm::{EdDsa, Es256, Es384, Es512, Ps256, Ps384, Ps512, Rs256, Rs384, Rs512};
         let rsa = |parameters: &RsaParameters, n: &[u8], e: &[u8]| {
             RsaPublicKeyComponents { n, e }.verify(parameters, message, signature).is_ok()
         };
@@ -57,8 +60,12 @@ impl PublicKey {
             (Self::Rsa(n, e), Ps512) => rsa(&signature::RSA_PSS_2048_8192_SHA512, n, e),
             (Self::P256(key), Es256) => other(&signature::ECDSA_P256_SHA256_FIXED, key),
             (Self::P384(key), Es384) => other(&signature::ECDSA_P384_SHA384_FIXED, key),
+            (Self::P521(key), Es512) => other(&signature::ECDSA_P521_SHA512_FIXED, key),
             (Self::Ed25519(key), EdDsa) => other(&signature::ED25519, key),
-            (Self::Rsa(..) | Self::P256(_) | Self::P384(_) | Self::Ed25519(_), _) => false,
+            (
+                Self::Rsa(..) | Self::P256(_) | Self::P384(_) | Self::P521(_) | Self::Ed25519(_),
+                _,
+            ) => false,
         }
     }
 
@@ -94,6 +101,7 @@ impl PublicKey {
             }
             Self::P256(point) => (EC_ID, Some(P256_ID), point.clone()),
             Self::P384(point) => (EC_ID, Some(P384_ID), point.clone()),
+            Self::P521(point) => (EC_ID, Some(P521_ID), point.clone()),
             Self::Ed25519(key) => (ED25519_ID, None, key.clone()),
         };
         let info = der_sequence(|info| {
@@ -140,6 +148,7 @@ impl PublicKey {
             ("RSA", _) => Self::Rsa(without_zeros(&bytes("n")?), without_zeros(&bytes("e")?)),
             ("EC", "P-256") => Self::P256(point(32)?),
             ("EC", "P-384") => Self::P384(point(48)?),
+            ("EC", "P-521") => Self::P521(point(66)?),
             ("OKP", "Ed25519") => Self::Ed25519(bytes("x").filter(|x| x.len() == 32)?),
             _ => return None,
         };
@@ -182,6 +191,7 @@ fn key_of_info(info: &SubjectPublicKeyInfo<'_>) -> Option<PublicKey> {
         }
         key @ [4, ..] if is_on(P256_ID) && key.len() == 65 => Some(PublicKey::P256(key.to_vec())),
         key @ [4, ..] if is_on(P384_ID) && key.len() == 97 => Some(PublicKey::P384(key.to_vec())),
+        key @ [4, ..] if is_on(P521_ID) && key.len() == 133 => Some(PublicKey::P521(key.to_vec())),
         key if is(algorithm, ED25519_ID) && key.len() == 32 => {
             Some(PublicKey::Ed25519(key.to_vec()))
         }

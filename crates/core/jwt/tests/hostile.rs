@@ -1,5 +1,10 @@
 //! Attacks with forged and malformed tokens.
 
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::signature::{
+    ECDSA_P256_SHA256_FIXED_SIGNING, ECDSA_P521_SHA512_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair,
+    KeyPair as _,
+};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jwt::{
@@ -8,11 +13,8 @@ use jwt::{
 };
 use proptest::prelude::*;
 use rcgen::{
-    KeyPair, PKCS_ECDSA_P256_SHA256, PKCS_ECDSA_P384_SHA384, PKCS_ED25519, PublicKeyData as _,
-};
-use ring::rand::SystemRandom;
-use ring::signature::{
-    ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair as _,
+    KeyPair, PKCS_ECDSA_P256_SHA256, PKCS_ECDSA_P384_SHA384, PKCS_ECDSA_P521_SHA512, PKCS_ED25519,
+    PublicKeyData as _,
 };
 use serde_json::{Value, json};
 
@@ -25,10 +27,8 @@ fn encode(bytes: impl AsRef<[u8]>) -> String {
 fn p256() -> (EcdsaKeyPair, Keys) {
     let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).expect("a key");
     let key = PublicKey::from_pem(&pair.public_key_pem()).expect("its public half");
-    let rng = SystemRandom::new();
-    let pair =
-        EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &pair.serialize_der(), &rng)
-            .expect("a key");
+    let pair = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &pair.serialize_der())
+        .expect("a key");
     (pair, Keys::unnamed(vec![key]))
 }
 
@@ -69,10 +69,10 @@ fn a_token_cannot_choose_how_it_is_verified() {
     let PublicKey::P256(point) = PublicKey::from_pem(&public_pem(&pair)).expect("a key") else {
         panic!("not P-256")
     };
-    let hmac = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, &point);
-    for algorithm in
-        ["none", "None", "", "HS256", "RS256", "PS256", "ES384", "EdDSA", "ES256K", "es256"]
-    {
+    let hmac = aws_lc_rs::hmac::Key::new(aws_lc_rs::hmac::HMAC_SHA256, &point);
+    for algorithm in [
+        "none", "None", "", "HS256", "RS256", "PS256", "ES384", "ES512", "EdDSA", "ES256K", "es256",
+    ] {
         let header = json!({"alg": algorithm});
         let right = signed_by(&pair, &header, &claims());
         assert_eq!(
@@ -86,7 +86,7 @@ fn a_token_cannot_choose_how_it_is_verified() {
             Err(JwtError::Signature),
             "{algorithm} without a signature"
         );
-        let tag = ring::hmac::sign(&hmac, body.as_bytes());
+        let tag = aws_lc_rs::hmac::sign(&hmac, body.as_bytes());
         assert_eq!(
             verified(&keys, &format!("{body}.{}", encode(tag))),
             Err(JwtError::Signature),
@@ -160,10 +160,10 @@ fn ed25519_keys_and_certificates_are_read() {
         PublicKey::from_pem(&certificate.expect("a certificate").pem()).expect("its key"),
         key
     );
-    let ring = Ed25519KeyPair::from_pkcs8_maybe_unchecked(&pair.serialize_der()).expect("a key");
-    assert_eq!(ring.public_key().as_ref(), pair.der_bytes());
+    let signer = Ed25519KeyPair::from_pkcs8_maybe_unchecked(&pair.serialize_der()).expect("a key");
+    assert_eq!(signer.public_key().as_ref(), pair.der_bytes());
     let signed = format!("{}.{}", encode(r#"{"alg":"EdDSA"}"#), encode(claims().to_string()));
-    let token = format!("{signed}.{}", encode(ring.sign(signed.as_bytes())));
+    let token = format!("{signed}.{}", encode(signer.sign(signed.as_bytes())));
     let keys = Keys::unnamed(vec![key]);
     assert!(verified(&keys, &token).is_ok());
     let parsed = Unverified::parse(&token).expect("a token");
@@ -192,9 +192,29 @@ gwIDAQAB
 ";
 
 #[test]
+fn a_key_on_p521_verifies_es512() {
+    let generated = KeyPair::generate_for(&PKCS_ECDSA_P521_SHA512).expect("a key");
+    let pair =
+        EcdsaKeyPair::from_pkcs8(&ECDSA_P521_SHA512_FIXED_SIGNING, &generated.serialize_der());
+    let pair = pair.expect("a key");
+    let (x, y) = generated.der_bytes()[1..].split_at(66);
+    let set = json!({"keys": [{"kty": "EC", "crv": "P-521", "x": encode(x), "y": encode(y)}]});
+    let from_pem = PublicKey::from_pem(&generated.public_key_pem()).expect("its public half");
+    let from_set = Keys::from_jwks(set.to_string().as_bytes()).expect("a key set");
+    for keys in [Keys::unnamed(vec![from_pem]), from_set] {
+        let token = |algorithm| signed_by(&pair, &json!({"alg": algorithm}), &claims());
+        assert_eq!(verified(&keys, &token("ES512")), Ok(claims()));
+        assert_eq!(verified(&keys, &token("ES384")), Err(JwtError::Signature));
+    }
+}
+
+#[test]
 fn keys_are_written_as_openssl_writes_them() {
-    let generated = [&PKCS_ECDSA_P256_SHA256, &PKCS_ECDSA_P384_SHA384, &PKCS_ED25519]
-        .map(|kind| KeyPair::generate_for(kind).expect("a key").public_key_pem().replace('\r', ""));
+    let generated =
+        [&PKCS_ECDSA_P256_SHA256, &PKCS_ECDSA_P384_SHA384, &PKCS_ECDSA_P521_SHA512, &PKCS_ED25519]
+            .map(|kind| {
+                KeyPair::generate_for(kind).expect("a key").public_key_pem().replace('\r', "")
+            });
     for pem in generated.iter().map(String::as_str).chain([RSA]) {
         assert_eq!(PublicKey::from_pem(pem).expect("a key").to_pem(), pem);
     }

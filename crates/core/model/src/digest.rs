@@ -1,6 +1,6 @@
 //! SHA-2 checksums.
 
-use ring::digest::{Context, Digest, SHA256, SHA512, digest};
+use aws_lc_rs::digest::{Context, Digest, SHA256, SHA512, digest};
 
 /// Returns the SHA-256 hash (FIPS 180-4).
 pub fn sha256(bytes: impl AsRef<[u8]>) -> Digest {

@@ -5,7 +5,7 @@ use std::fmt;
 use k8s_openapi::api::core::v1::Secret;
 use pem::Pem;
 use rustls::SignatureAlgorithm;
-use rustls::crypto::ring::sign::any_supported_type;
+use rustls::crypto::aws_lc_rs::sign::any_supported_type;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use x509_parser::parse_x509_certificate;
@@ -34,7 +34,7 @@ pub enum InvalidCertificate {
     #[error("has no valid {0} in PEM format")]
     Malformed(&'static str),
     /// The algorithm or the size of the key is not supported.
-    #[error("has an unsupported {KEY}; use RSA with 2048 to 4096 bits, P-256 or P-384")]
+    #[error("has an unsupported {KEY}; use RSA with 2048 to 8192 bits, P-256, P-384 or P-521")]
     UnsupportedKey,
     /// The private key belongs to another certificate.
     #[error("has a {KEY} that does not belong to the first certificate in {CHAIN}")]

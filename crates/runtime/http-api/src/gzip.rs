@@ -2,6 +2,7 @@
 
 use std::io::Write;
 
+use aws_lc_rs::aead::{AES_128_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use bounded_cache::BoundedCache;
 use budget::{Queue, SizeLimits};
 use bytes::Bytes;
@@ -9,7 +10,6 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use http::HeaderMap;
 use http::header::ACCEPT_ENCODING;
-use ring::aead::{AES_128_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 
 use super::limits::{GZIP_AT_ONCE_MAX, GZIP_BYTES_MIN, GZIP_CACHE_PART, GZIP_INLINE_BYTES_MAX};
 use super::unsent::Recipient;

@@ -42,7 +42,7 @@ impl ClusterId {
     pub(crate) fn continued_by(self, servers: impl Iterator<Item = PeerId>) -> Self {
         let bytes: Vec<u8> =
             [self.0].into_iter().chain(servers.map(|id| id.0)).flat_map(Uuid::into_bytes).collect();
-        let hash = ring::digest::digest(&ring::digest::SHA256, &bytes);
+        let hash = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, &bytes);
         Self(Uuid::from_u128(hash.as_ref().get_u128()))
     }
 

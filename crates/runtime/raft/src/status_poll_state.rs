@@ -148,7 +148,7 @@ impl PeerStatusPoll {
     }
 }
 
-struct Hasher(ring::digest::Context);
+struct Hasher(aws_lc_rs::digest::Context);
 
 impl Write for Hasher {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
@@ -162,7 +162,8 @@ impl Write for Hasher {
 }
 
 fn digest(state: &state::Snapshot) -> io::Result<Digest> {
-    let mut writer = BufWriter::new(Hasher(ring::digest::Context::new(&ring::digest::SHA256)));
+    let mut writer =
+        BufWriter::new(Hasher(aws_lc_rs::digest::Context::new(&aws_lc_rs::digest::SHA256)));
     state.write_to(&mut writer)?;
     let Hasher(hasher) = writer.into_inner().map_err(io::IntoInnerError::into_error)?;
     Ok(Digest { index: state.index(), hash: model::hex(hasher.finish()) })

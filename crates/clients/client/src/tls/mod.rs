@@ -3,7 +3,6 @@
 //! The command line, health checks and the agent's own listeners read their files with this module,
 //! so that the same error always has the same message. It does not open connections.
 
-mod hybrid;
 mod trust;
 mod validity;
 mod version;
@@ -92,13 +91,11 @@ fn unreadable(path: &Path, cause: &dyn std::fmt::Display) -> TlsError {
 
 /// Returns the cryptography provider used everywhere.
 #[must_use]
-#[expect(deprecated, reason = "ring lacks a post-quantum key exchange, which this function adds")]
 pub fn provider() -> Arc<CryptoProvider> {
-    use rustls::crypto::ring::default_provider;
-    use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
-    // The order only applies to clients. A server prefers a post-quantum group, and then P-384,
-    // which multiplies the CPU time of a handshake.
-    let kx_groups = vec![&hybrid::X25519MlKem768 as _, X25519, SECP256R1, SECP384R1];
+    use rustls::crypto::aws_lc_rs::default_provider;
+    use rustls::crypto::aws_lc_rs::kx_group::{SECP256R1, SECP384R1, X25519, X25519MLKEM768};
+    // The order only applies to clients. By default, the slow P-384 comes before X25519.
+    let kx_groups = vec![X25519MLKEM768, X25519, SECP256R1, SECP384R1];
     Arc::new(CryptoProvider { kx_groups, ..default_provider() })
 }
 

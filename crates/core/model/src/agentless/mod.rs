@@ -61,7 +61,7 @@ pub fn node_for(address: &str) -> NodeName {
     let address = address.parse::<IpAddr>().map_or(address.to_lowercase(), |ip| ip.to_string());
     let plain = |it: char| if it.is_ascii_alphanumeric() { it } else { '-' };
     let start: String = address.chars().take(HOST_CHARS_MAX).map(plain).collect();
-    let digest = ring::digest::digest(&ring::digest::SHA256, address.as_bytes());
+    let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, address.as_bytes());
     format!("{NODE_PREFIX}{start}-{}", crate::hex(&digest.as_ref()[..4])).into()
 }
 

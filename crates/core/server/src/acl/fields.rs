@@ -1,8 +1,8 @@
 //! Fields that all ACL objects have: the syntax of IDs and names, and the hash.
 
+use aws_lc_rs::digest::{SHA256, digest};
 use model::Blob;
 use model::valid::is_uuid;
-use ring::digest::{SHA256, digest};
 use serde::Serialize;
 
 use crate::request::RequestError;

@@ -44,8 +44,9 @@ pub fn admit(peering: &Peering, call: &PeerCall) -> Admission {
 
 /// Compares secrets in constant time. An empty secret never matches.
 fn matches(known: &Token, given: &Token) -> bool {
-    let digest =
-        |token: &Token| ring::digest::digest(&ring::digest::SHA256, token.secret().as_bytes());
+    let digest = |token: &Token| {
+        aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, token.secret().as_bytes())
+    };
     let known_digest = digest(known);
     let given_digest = digest(given);
     let pairs = known_digest.as_ref().iter().zip(given_digest.as_ref());

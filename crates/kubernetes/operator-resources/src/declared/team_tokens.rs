@@ -4,10 +4,10 @@
 //! of a future token, or bring back a revoked one of others. The accessor ID is therefore a
 //! signature of the secret ID and the namespace, with the management token as the key.
 
+use aws_lc_rs::hmac;
 use kubernetes_catalog::teams::{access, key_prefix, service_prefix};
 use operator_objects::objects::{Body, LiveObject};
 use operator_runtime::connect::management_token;
-use ring::hmac;
 
 use super::desired::DesiredObject;
 use super::ownership::team;

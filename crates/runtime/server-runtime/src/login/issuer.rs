@@ -119,7 +119,9 @@ impl Issuers {
             }
             KeySource::Url(url, ca) | KeySource::Discovery(url, ca) => (
                 url.clone(),
-                ring::digest::digest(&ring::digest::SHA256, ca.as_bytes()).as_ref().to_vec(),
+                aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, ca.as_bytes())
+                    .as_ref()
+                    .to_vec(),
             ),
         };
         if let Some((since, known)) = self.known.get(&key)

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use aws_lc_rs::hmac;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use model::Token;
-use ring::hmac;
 use serde::{Deserialize, Serialize};
 
 use super::error::LoginError;

@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use client::tls::provider;
 use rustls::client::danger::ServerCertVerifier as _;
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
-use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
@@ -27,12 +27,6 @@ const KEY: &str = "tls.key";
 pub const FILES: [&str; 3] = [AUTHORITIES, CHAIN, KEY];
 /// Maximum number of certificates in a chain. It limits the work that a tenant can cause.
 const CHAIN_MAX: usize = 8;
-
-/// Returns the algorithms that the agents have.
-#[expect(deprecated, reason = "the agents use ring")]
-fn provider() -> CryptoProvider {
-    rustls::crypto::ring::default_provider()
-}
 
 /// Reason why agents cannot use a Secret.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
@@ -137,7 +131,7 @@ impl Identity {
 
     /// Checks that agents with this identity can connect to servers with the other one.
     fn connects_to(&self, server: &Self, name: &str, now: i64) -> Result<(), Invalid> {
-        let provider = Arc::new(provider());
+        let provider = provider();
         let expected = ServerName::try_from(name)
             .map_err(|_| server.invalid(Defect::WrongName(name.to_owned())))?;
         WebPkiServerVerifier::builder_with_provider(self.roots.clone(), provider)
@@ -150,7 +144,7 @@ impl Identity {
 
     /// Checks that servers with the CAs of the other identity accept this certificate.
     fn check_trusted_by(&self, server: &Self, name: &str, now: i64) -> Result<(), Invalid> {
-        WebPkiClientVerifier::builder_with_provider(server.roots.clone(), Arc::new(provider()))
+        WebPkiClientVerifier::builder_with_provider(server.roots.clone(), provider())
             .build()
             .map_err(|_| server.invalid(Defect::Malformed(AUTHORITIES)))?
             .verify_client_cert(&self.leaf, &self.intermediates, unix_time(now))

@@ -92,7 +92,7 @@ async fn a_refused_handshake_names_what_is_not_supported() {
     // The fatal alerts handshake_failure and protocol_version (RFC 8446, section 6).
     const ALERTS: &[&str] = &["\x15\x03\x03\x00\x02\x02\x28", "\x15\x03\x01\x00\x02\x02\x46"];
     let url = format!("https://{}/", server(ALERTS).await);
-    for cause in ["a P-521 key, or only ciphers with CBC", "must support TLS 1.2"] {
+    for cause in ["only has ciphers with CBC", "must support TLS 1.2"] {
         let outcome = get(&url, 1000).await;
         assert!(
             outcome.status == Status::Critical && outcome.output.contains(cause),
