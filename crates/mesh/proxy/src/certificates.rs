@@ -3,12 +3,13 @@
 
 use std::sync::Arc;
 
-use client::tls::{Authorities, Names, ServerTrust, provider};
+use client::tls::{Acceptor, Authorities, Names, ServerTrust, provider};
 use connect_ca::{Identity, IssuedCertificate};
 use model::CaRoots;
 use model::entry::{MeshTls, TlsParameters, TlsVersion};
 use parking_lot::Mutex;
 use rustls::crypto::CryptoProvider;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, NamedGroup, ServerConfig, SupportedProtocolVersion};
 use rustls_pki_types::pem::PemObject as _;
@@ -26,7 +27,7 @@ use crate::follow::{Resource, follow};
 /// that this proxy supports.
 pub(crate) struct Tls {
     /// For connections of other proxies.
-    pub server: Result<Arc<ServerConfig>, rustls::Error>,
+    pub server: Result<Acceptor, rustls::Error>,
     /// For connections to other proxies.
     pub client: Result<Arc<ClientConfig>, rustls::Error>,
     /// Trust domain of the mesh.
@@ -154,16 +155,15 @@ fn build(
     let key = PrivateKeyDer::from_pem_slice(leaf.private_key_pem.as_bytes())?;
     let clients = authorities.clone().of_clients(provider(), false)?;
     let (algorithms, versions) = allowed(settings.incoming.as_ref());
-    let server =
-        match ServerConfig::builder_with_provider(algorithms).with_protocol_versions(&versions) {
-            Ok(builder) => {
-                let config = builder
-                    .with_client_cert_verifier(clients)
-                    .with_single_cert(chain.clone(), key.clone_key());
-                Ok(Arc::new(config?))
-            }
-            Err(error) => Err(error),
-        };
+    let identity = CertifiedKey::from_der(chain.clone(), key.clone_key(), &algorithms)?;
+    let identity = Arc::new(SingleCertAndKey::from(identity));
+    let server = Acceptor::new(&algorithms, |algorithms| {
+        let builder =
+            ServerConfig::builder_with_provider(algorithms).with_protocol_versions(&versions)?;
+        Ok(builder
+            .with_client_cert_verifier(Arc::clone(&clients))
+            .with_cert_resolver(identity.clone()))
+    });
     // Certificates of the mesh name a service in their URI, which is compared after the handshake.
     let servers = Arc::new(ServerTrust::new(provider(), authorities, Names::Any));
     let (algorithms, versions) = allowed(settings.outgoing.as_ref());

@@ -140,7 +140,8 @@ impl Identity {
         drop(bytes);
         let handshake = async {
             let tls = self.tls().await?;
-            let config = tls.server.clone().map_err(ConnectionError::UnsupportedTls)?;
+            let acceptor = tls.server.clone().map_err(ConnectionError::UnsupportedTls)?;
+            let config = acceptor.config_for(&accepted.client_hello());
             let accepted = StartHandshake::from_parts(accepted, stream).into_stream(config).await;
             Ok((tls, accepted))
         };

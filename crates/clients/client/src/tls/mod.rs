@@ -3,6 +3,7 @@
 //! The command line, health checks and the agent's own listeners read their files with this module,
 //! so that the same error always has the same message. It does not open connections.
 
+mod acceptor;
 mod trust;
 mod validity;
 mod version;
@@ -15,6 +16,7 @@ use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
+pub use acceptor::Acceptor;
 pub use trust::{Authorities, Names, ServerTrust};
 pub use validity::{Validity, validity};
 pub use version::{OldVersion, check_version, presenter};

@@ -4,11 +4,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use client::tls::{
-    Authorities, Names, ServerTrust, TlsError, check_version, presenter, provider,
+    Acceptor, Authorities, Names, ServerTrust, TlsError, check_version, presenter, provider,
     read_authorities, read_certificates, read_key, validity,
 };
 use config::{Tls, TlsProtocol};
 use rustls::crypto::CryptoProvider;
+use rustls::server::WebPkiClientVerifier;
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
@@ -30,9 +31,7 @@ pub(super) fn all(
         if !settings.has_identity() && given.identity.is_none() {
             return Ok(None);
         }
-        let mut config = server_config(settings, (given, &[], false), &mut current.presented)?;
-        config.alpn_protocols = versions.iter().map(|version| version.to_vec()).collect();
-        Ok(Some(Arc::new(config)))
+        acceptor(settings, (given, &[], false), versions, &mut current.presented).map(Some)
     };
     current.https = http_config(&settings.https, &[b"h2", b"http/1.1"])?;
     current.grpc = http_config(&settings.grpc, &[b"h2"])?;
@@ -53,10 +52,9 @@ pub(super) fn all(
     }
     if role.is_server && rpc.has_identity() {
         let agents = (given, &given.of_agents[..], role.accepts_no_client_cert);
-        current.rpc_in = Some(Arc::new(server_config(rpc, agents, &mut current.presented)?));
+        current.rpc_in = Some(acceptor(rpc, agents, &[], &mut current.presented)?);
         let anonymous = TlsProtocol { verify_incoming: false, ..rpc.clone() };
-        current.rpc_in_anonymous =
-            Some(Arc::new(server_config(&anonymous, agents, &mut current.presented)?));
+        current.rpc_in_anonymous = Some(acceptor(&anonymous, agents, &[], &mut current.presented)?);
     }
     if rpc.has_authorities() {
         let of_files = authorities(rpc, &[])?;
@@ -149,29 +147,33 @@ fn unusable(settings: &TlsProtocol, error: &rustls::Error) -> TlsError {
 /// Creates the server configuration: the agent's certificate and the accepted clients. These are
 /// clients with a certificate from the configured authorities or from `agents`, and optionally
 /// clients without one.
-fn server_config(
+fn acceptor(
     settings: &TlsProtocol,
     (given, agents, accepts_no_client_cert): (
         &RuntimeCertificates,
         &[CertificateDer<'static>],
         bool,
     ),
+    protocols: &[&[u8]],
     presented: &mut Vec<PresentedCertificate>,
-) -> Result<ServerConfig, TlsError> {
+) -> Result<Acceptor, TlsError> {
     let provider = algorithms(settings);
-    let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
-        .with_protocol_versions(versions(settings))
-        .map_err(|error| refused(&error))?;
-    let builder = if settings.verify_incoming {
-        builder.with_client_cert_verifier(
-            authorities(settings, agents)?.of_clients(provider, accepts_no_client_cert)?,
-        )
+    let clients = if settings.verify_incoming {
+        authorities(settings, agents)?.of_clients(Arc::clone(&provider), accepts_no_client_cert)?
     } else {
-        builder.with_no_client_auth()
+        WebPkiClientVerifier::no_client_auth()
     };
     let (chain, key) = identity(settings, given, presented)?.ok_or(TlsError::HalfAnIdentity)?;
     let resolver = presenter(chain, key).map_err(|error| unusable(settings, &error))?;
-    Ok(builder.with_cert_resolver(resolver))
+    Acceptor::new(&provider, |provider| {
+        let mut config = ServerConfig::builder_with_provider(provider)
+            .with_protocol_versions(versions(settings))
+            .map_err(|error| refused(&error))?
+            .with_client_cert_verifier(Arc::clone(&clients))
+            .with_cert_resolver(resolver.clone());
+        config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
+        Ok(config)
+    })
 }
 
 fn client_config(

@@ -8,15 +8,14 @@ use std::time::{Duration, SystemTime};
 
 use arc_swap::ArcSwap;
 use backend::failures::RecentRefusals;
-use client::tls::TlsError;
+use client::tls::{Acceptor, TlsError};
 use config::{Tls, TlsProtocol};
 use parking_lot::Mutex;
+use rustls::ClientConfig;
 use rustls::server::danger::ClientCertVerifier;
-use rustls::{ClientConfig, ServerConfig};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 mod bounded;
@@ -75,12 +74,12 @@ pub struct AgentTls {
 /// TLS configurations created from the settings and files; `None` if not configured.
 #[derive(Debug, Default)]
 struct Current {
-    https: Option<Arc<ServerConfig>>,
-    grpc: Option<Arc<ServerConfig>>,
+    https: Option<Acceptor>,
+    grpc: Option<Acceptor>,
     grpc_clients: Option<Arc<dyn ClientCertVerifier>>,
-    rpc_in: Option<Arc<ServerConfig>>,
+    rpc_in: Option<Acceptor>,
     /// Like `rpc_in`, without the request for a client certificate.
-    rpc_in_anonymous: Option<Arc<ServerConfig>>,
+    rpc_in_anonymous: Option<Acceptor>,
     /// Authorities from the files, in PEM format.
     rpc_authorities: Vec<String>,
     /// Verifier with only the authorities from the files, which sign the certificates of servers.
@@ -214,7 +213,7 @@ impl AgentTls {
 
     /// Returns the configuration with the agent's certificate for gRPC; `None` if it has none.
     #[must_use]
-    pub fn grpc_config(&self) -> Option<Arc<ServerConfig>> {
+    pub fn grpc_config(&self) -> Option<Acceptor> {
         self.current.load().grpc.clone()
     }
 
@@ -239,11 +238,13 @@ impl AgentTls {
 
 async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     stream: S,
-    config: Option<Arc<ServerConfig>>,
+    config: Option<Acceptor>,
     limit: Duration,
 ) -> Result<TlsStream<S>, Refusal> {
-    let handshake = TlsAcceptor::from(config.ok_or(Refusal::NoOwnCertificate)?).accept(stream);
-    Ok(tokio::time::timeout(limit, handshake).await.map_err(|_| Refusal::Timeout)??)
+    let acceptor = config.ok_or(Refusal::NoOwnCertificate)?;
+    Ok(tokio::time::timeout(limit, acceptor.accept(stream))
+        .await
+        .map_err(|_| Refusal::Timeout)??)
 }
 
 fn files(protocol: &TlsProtocol) -> impl Iterator<Item = &PathBuf> {

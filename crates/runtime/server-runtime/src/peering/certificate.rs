@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use client::tls::provider;
+use client::tls::{Acceptor, provider};
 use connect_ca::{LeafNames, ServerCertificate, server_certificate};
 use model::MeshCa;
 use rustls::ServerConfig;
@@ -113,17 +113,19 @@ fn read(created: &ServerCertificate) -> Result<CertifiedKey, String> {
 /// Returns the configuration of one connection. It offers only one protocol and shares no sessions,
 /// so a client cannot reach one protocol with the rules of the other.
 pub(super) fn tls_config(
-    identity: Arc<CertifiedKey>,
+    identity: &Arc<CertifiedKey>,
     protocol: &[u8],
     clients: Option<Arc<dyn ClientCertVerifier>>,
-) -> Result<ServerConfig, String> {
-    let builder = ServerConfig::builder_with_provider(provider())
-        .with_protocol_versions(&[&rustls::version::TLS13]);
-    let builder = builder.map_err(|error| error.to_string())?;
-    let builder = builder
-        .with_client_cert_verifier(clients.unwrap_or_else(WebPkiClientVerifier::no_client_auth));
-    let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
-    config.alpn_protocols = vec![protocol.to_vec()];
-    config.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
-    Ok(config)
+) -> Result<Acceptor, String> {
+    let clients = clients.unwrap_or_else(WebPkiClientVerifier::no_client_auth);
+    Acceptor::new(&provider(), |provider| {
+        let mut config = ServerConfig::builder_with_provider(provider)
+            .with_protocol_versions(&[&rustls::version::TLS13])
+            .map_err(|error| error.to_string())?
+            .with_client_cert_verifier(Arc::clone(&clients))
+            .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(identity))));
+        config.alpn_protocols = vec![protocol.to_vec()];
+        config.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
+        Ok(config)
+    })
 }

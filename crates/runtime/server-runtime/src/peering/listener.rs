@@ -157,15 +157,17 @@ async fn handshake(stream: TcpStream, shared: &Shared) -> Result<TlsStream<TcpSt
         .is_some_and(|mut offered| offered.any(|protocol| protocol == ALPN));
     let wants_mesh = start.client_hello().server_name().is_some_and(model::is_peering_server_name);
     if let Some(configured) = shared.tls.grpc_config().filter(|_| !is_peer && !wants_mesh) {
-        return start.into_stream(configured).await.map_err(failed);
+        let config = configured.config_for(&start.client_hello());
+        return start.into_stream(config).await.map_err(failed);
     }
     let identity = shared.certificate.current(&shared.server).await?;
     let config = if is_peer {
-        tls_config(identity, ALPN, None)?
+        tls_config(&identity, ALPN, None)?
     } else {
-        tls_config(identity, HTTP2, shared.tls.grpc_client_verifier())?
+        tls_config(&identity, HTTP2, shared.tls.grpc_client_verifier())?
     };
-    start.into_stream(Arc::new(config)).await.map_err(failed)
+    let config = config.config_for(&start.client_hello());
+    start.into_stream(config).await.map_err(failed)
 }
 
 async fn serve(

@@ -13,7 +13,7 @@ use rustls::{AlertDescription, ClientConfig};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use tokio_rustls::{TlsAcceptor, TlsConnector};
+use tokio_rustls::TlsConnector;
 
 use super::{AgentTls, Refusal, build};
 use crate::frame::HandshakeResponse;
@@ -178,7 +178,7 @@ impl AgentTls {
             let _ = turn_away(stream, &NO_TLS_HERE).await;
             return Err(Refusal::TlsUnavailable);
         };
-        let stream = TlsAcceptor::from(config).accept(stream).await?;
+        let stream = config.accept(stream).await?;
         let chain = stream.get_ref().1.peer_certificates().map(<[_]>::to_vec).unwrap_or_default();
         tracing::trace!(target: "agent::tls", %peer, version = ?stream.get_ref().1.protocol_version(), "RPC over TLS");
         Ok((Wire::tls(stream), Caller { chain, is_private: true }))
