@@ -11,6 +11,7 @@ pub mod attacks;
 pub mod balancer;
 mod cgroup;
 mod cluster;
+pub mod collector;
 pub mod conformance;
 pub mod costs;
 mod datacenters;

@@ -291,6 +291,29 @@ fn send_and_end(address: SocketAddr, bytes: &[u8]) -> Vec<u8> {
 }
 
 #[test]
+fn a_late_body_that_is_not_needed_breaks_no_further_request() {
+    let agent = start();
+    for (path, length) in [("agent/reload", 2), ("kv/a?misspelled", 2), ("agent/reload", 1 << 20)] {
+        let mut stream = TcpStream::connect(agent.address().port(8500)).expect("a connection");
+        let head = format!(
+            "PUT /v1/{path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {length}\r\n\r\n"
+        );
+        stream.write_all(head.as_bytes()).expect("a sent head");
+        // An agent that does not wait for the body responds meanwhile.
+        stream.set_read_timeout(Some(Duration::from_millis(500))).expect("a timeout");
+        let _ = stream.peek(&mut [0]);
+        let next =
+            "{}GET /v1/status/leader HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
+        let _ = stream.write_all(next.as_bytes());
+        stream.set_read_timeout(Some(Duration::from_secs(30))).expect("a timeout");
+        let mut text = String::new();
+        let _ = stream.read_to_string(&mut text);
+        let (first, rest) = text.split_once("\r\n\r\n").expect("a response");
+        assert!(first.contains("Connection: close") || rest.contains("200 OK"), "{path}: {text}");
+    }
+}
+
+#[test]
 fn lying_missing_and_huge_lengths_change_nothing() {
     let agent = start();
     let before = state(&agent);

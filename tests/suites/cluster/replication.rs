@@ -438,3 +438,26 @@ fn a_new_primary_destroys_no_local_entries_until_that_is_accepted() {
         until(with_own, "", ("GET", &own), 404, "");
     }
 }
+
+#[test]
+fn the_proxies_of_another_datacenter_need_its_permission() {
+    let primary = start("dc1", None, true);
+    let secondary = start("dc2", Some(&primary), true);
+    until(&secondary, ROOT, ("GET", "/v1/acl/token/self"), 200, "");
+    let rules = r#"service "web" { policy = "read" }"#;
+    let policy = json!({"Name": "there", "Rules": rules, "Datacenters": ["dc2"]});
+    created(&primary, "/v1/acl/policy", &policy);
+    created(
+        &primary,
+        "/v1/acl/token",
+        &json!({"SecretID": GLOBAL, "Policies": [{"Name": "there"}]}),
+    );
+    for kind in ["connect", "ingress"] {
+        let ask = |query: &str, status| {
+            until(&primary, GLOBAL, ("GET", &format!("/v1/health/{kind}/{query}")), status, "");
+        };
+        ask("web?dc=dc2", 200);
+        ask("db?dc=dc2", 403);
+        ask("web", 403);
+    }
+}

@@ -11,12 +11,11 @@ use config::DownPolicy;
 use model::{NodeName, Timestamp, Token};
 use server::acl::query::CallerPermissions;
 use server::acl::{Caller, CompiledRules, denied, not_found};
-use server::operation;
-use server::request::{Consistency, ErrorKind, ReadOptions, RequestError};
+use server::request::{ErrorKind, RequestError};
 use tokio::time::Instant;
 
 use crate::Backend;
-use crate::authentication::principal;
+use crate::authentication::{self, principal};
 use crate::tokens::{Tokens, now};
 
 /// Maximum number of tokens that a client agent caches.
@@ -216,6 +215,20 @@ impl AclResolver {
         }
     }
 
+    /// Returns the permissions of a token in another datacenter. They are not cached.
+    pub(crate) async fn caller_in(
+        &self,
+        datacenter: &str,
+        token: &Token,
+    ) -> Result<Caller, RequestError> {
+        let asked = self.0.backend.send(datacenter, token.clone(), authentication::request());
+        ParsedPermissions::new(&asked.await?.1, &self.0).into_caller()
+    }
+
+    pub(crate) fn backend(&self) -> &Backend {
+        &self.0.backend
+    }
+
     /// Returns the account of a caller, without asking a server. It grants no access.
     #[must_use]
     pub fn account(&self, token: &Token, source: Source) -> Account {
@@ -285,8 +298,7 @@ impl AclResolver {
     }
 
     async fn fetch(&self, token: &Token) -> Result<ParsedPermissions, RequestError> {
-        let options = ReadOptions { consistency: Consistency::Stale, ..ReadOptions::default() };
-        let read = operation::caller_permissions().with(options);
+        let read = authentication::request();
         // The age counts from the request, so that a late response does not outlive a revocation
         // for longer.
         let fetched_at = Instant::now();

@@ -33,7 +33,7 @@ const UNUSED_SECONDS: u64 = 10;
 /// Backoff after a failed query.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(10));
 /// Age of a server's state above which a result no longer counts as up to date.
-const STALE_MAX: Duration = Duration::from_secs(5);
+pub(crate) const STALE_MAX: Duration = Duration::from_secs(5);
 /// Time by which the failure of a background query can follow the last moment at which its result
 /// was up to date: with default settings, the time to notice a dead connection or an old state, and
 /// that for which requests are retried.

@@ -2,7 +2,8 @@
 //! agent keeps: tokens, the ACL resolver, caches and rate limits.
 //!
 //! Start reading at [`Backend`]. It passes each request to a [`RequestHandler`], which is either
-//! the local server or a client agent's RPC router.
+//! the local server or a client agent's RPC router. [`pipeline`] has the steps that a request passes
+//! before that, in every protocol.
 
 pub mod acl_resolver;
 pub mod audited;
@@ -11,8 +12,11 @@ pub mod ca_client;
 pub mod cache;
 pub mod connection_limit;
 pub mod failures;
+pub mod headers;
+pub mod instances;
 pub mod leaf_certificates;
 pub mod listen;
+pub mod pipeline;
 pub mod query_cache;
 pub mod rate_limit;
 pub mod retry;

@@ -1,25 +1,22 @@
-//! One call: its admission, its execution, its records and its response.
+//! One call: its decoding, its way through the [`pipeline`], and its response.
 
-use std::sync::Arc;
+use std::pin::pin;
 
-use backend::authentication;
-use budget::limits::{
-    DECODED_FREE_BYTES, MESSAGE_FREE_BYTES, REQUEST_BYTES_MAX, REQUEST_OVERHEAD_BYTES,
+use backend::pipeline::{
+    self, Admission, AuditEntry, AuditRecord, Decoding, Entrance, Lifetime, Observation, Work,
+    busy, rules,
 };
+use budget::limits::{DECODED_FREE_BYTES, MESSAGE_FREE_BYTES, REQUEST_BYTES_MAX};
 use budget::meter::Endpoint;
-use budget::{Account, Class, Permit, Principal, Queue, RequestContext, Reservation, SizeLimits};
+use budget::{Account, Class, RequestContext, SizeLimits};
 use bytes::Bytes;
-use model::{Deregistration, ErrorReason, Token};
+use model::{ErrorReason, Token};
 use server::limits::BRIEF_RESPONSE_BYTES;
-use server::request::{Action, Priority, Query, Request, RequestError, Write};
-use server::{input, operation};
-use server_runtime::request_log;
+use server::request::{Action, Priority, Request, RequestError, Response};
 use state::consul_format::Value;
-use telemetry::audit::{AuditedObject, AuditedRequest, Stage};
-use uuid::Uuid;
 
 use crate::args::{self, Fields, invalid};
-use crate::errors::{self, busy};
+use crate::errors;
 use crate::limits::HEADER_BYTES_MAX;
 use crate::methods::{Method, Task, Translated};
 use crate::reply::{Outcome, Shape};
@@ -27,8 +24,8 @@ use crate::wire::encode::Encoder;
 use crate::wire::frame::{split_value, text_field};
 use crate::{Agent, bootstrap, resolution};
 
-/// Methods that every agent calls all the time, and that the audit log therefore omits.
-const NOT_AUDITED: [&str; 2] = ["Status.Ping", "Coordinate.Update"];
+/// Methods that every agent calls all the time, and that the audit log and traces omit.
+const ROUTINE: [&str; 2] = ["Status.Ping", "Coordinate.Update"];
 
 /// First value of a call.
 #[derive(Default)]
@@ -70,68 +67,23 @@ impl Header {
     }
 }
 
-/// Entry of the audit log for one call or stream.
-pub struct Record<'a> {
-    agent: &'a Agent,
-    id: Uuid,
-    method: &'a str,
-    accessor: Arc<str>,
-}
-
-impl<'a> Record<'a> {
-    /// Records the start. Returns `None` without an audit log.
-    pub fn begin(agent: &'a Agent, method: &'a str, account: &Account) -> Option<Self> {
-        agent.context.audit.as_ref().filter(|_| !NOT_AUDITED.contains(&method))?;
-        let accessor = match &account.flow().principal {
-            Principal::Token(accessor) => Arc::from(&**accessor),
-            _ => Arc::default(),
-        };
-        let record = Self { agent, id: Uuid::new_v4(), method, accessor };
-        record.note(&Stage::Start, &[]);
-        Some(record)
-    }
-
-    /// Records the result.
-    pub fn end(&self, error: Option<&RequestError>, objects: &[AuditedObject]) {
-        // A caller may have sent a secret in place of an accessor ID.
-        let is_hidden = error.is_some() && self.method.starts_with("ACL.Token");
-        let status = error.map_or(200, |error| error.kind.status());
-        self.note(&Stage::Complete(status), if is_hidden { &[] } else { objects });
-    }
-
-    fn note(&self, stage: &Stage, objects: &[AuditedObject]) {
-        let request = AuditedRequest {
-            id: self.id,
-            method: "RPC",
-            path: self.method,
-            client: Some(self.agent.address),
-            user_agent: "",
-            accessor: &self.accessor,
-            objects,
-        };
-        self.agent.context.audit.iter().for_each(|audit| audit.note(&request, stage));
-    }
-}
-
 impl Task {
-    /// Returns the priority of the task, whether it waits for a change, and whether it writes.
-    fn describe(&self) -> (Priority, bool, bool) {
+    fn work(&self, endpoint: Endpoint) -> Work {
+        let brief = Work::new(endpoint, Lifetime::Brief);
         match self {
-            Self::Send(action, _) => {
-                let description = action.describe();
-                let has_index = matches!(action, Action::Read(options, _) if options.min_index > 0);
-                (
-                    description.priority,
-                    description.can_block && has_index,
-                    !matches!(action, Action::Read(..)),
-                )
+            Self::Send(action, _) => Work { endpoint, ..Work::of(action) },
+            Self::Resolve(options, _) if options.min_index > 0 => {
+                Work::new(endpoint, Lifetime::Blocking)
             }
-            Self::Resolve(options, _) if options.min_index > 0 => (Priority::Normal, true, false),
-            Self::Ping | Self::Resolve(..) => (Priority::System, false, false),
+            Self::Ping | Self::Resolve(..) => Work { priority: Priority::System, ..brief },
             Self::Deregister(_) | Self::Keyring(_) | Self::AutoEncrypt(_) | Self::AutoConfig(_) => {
-                (Priority::Normal, false, true)
+                brief
             }
         }
+    }
+
+    fn writes(&self) -> bool {
+        !matches!(self, Self::Send(Action::Read(..), _) | Self::Ping | Self::Resolve(..))
     }
 }
 
@@ -142,7 +94,6 @@ struct Call<'a> {
     method: &'static Method,
     token: Token,
     account: Account,
-    audited: Vec<AuditedObject>,
 }
 
 impl Agent {
@@ -167,13 +118,42 @@ impl Agent {
         };
         let token = Token::new(text_field(&arguments, "Token").unwrap_or_default());
         let account = self.account(&token);
-        let record = Record::begin(self, method.name, &account);
-        let mut call = Call { agent: self, header, method, token, account, audited: Vec::new() };
-        let context = RequestContext { source: self.source(), ..RequestContext::default() };
-        let response = context.scope(call.respond(arguments)).await;
-        record.inspect(|record| record.end(response.as_ref().err(), &call.audited));
+        let call = Call { agent: self, header, method, token, account };
+        let response = call.respond(arguments).await;
         let response = response.map_err(|error| errors::of_method(method.name, error));
         budget::attach(response.unwrap_or_else(|error| call.header.failure(&error)), tracked)
+    }
+
+    /// Records the start of a call or stream in the audit log.
+    pub async fn audit(&self, method: &str, token: &Token) -> Option<Box<AuditRecord>> {
+        let log = self.context.audit.as_ref().filter(|_| !ROUTINE.contains(&method));
+        let describe = || {
+            let (path, client) = (method.to_owned(), Some(self.address));
+            (token.clone(), AuditEntry { method: "RPC", path, client, ..AuditEntry::default() })
+        };
+        AuditRecord::begin(log, &self.context.acl_resolver, describe).await
+    }
+
+    /// Starts the records of a call or stream.
+    pub fn observe(
+        &self,
+        account: &Account,
+        work: &Work,
+        audit: Option<Box<AuditRecord>>,
+    ) -> Observation<'_> {
+        let entrance = Entrance::ConsulClient { is_routine: ROUTINE.contains(&work.endpoint.1) };
+        let controller = self.context.backend.admission();
+        Observation::begin(controller, entrance, account.flow().clone(), work, audit)
+    }
+
+    /// Returns the context of this agent's requests.
+    pub fn request_context(&self) -> RequestContext {
+        RequestContext { source: self.source(), ..RequestContext::default() }
+    }
+
+    /// Returns the name of a datacenter, unless it is this one.
+    pub fn elsewhere<'a>(&self, datacenter: &'a str) -> Option<&'a str> {
+        (!["", &self.context.settings.datacenter].contains(&datacenter)).then_some(datacenter)
     }
 
     /// Counts a call that is not served, and returns its error.
@@ -203,78 +183,82 @@ impl Agent {
 }
 
 impl Call<'_> {
-    async fn respond(&mut self, arguments: Bytes) -> Result<Bytes, RequestError> {
-        let context = &*self.agent.context;
-        let bytes = rpc::message::decoded_bytes(&arguments);
-        let mut decoding = Permit::default();
-        if bytes > DECODED_FREE_BYTES {
-            if arguments.len() > REQUEST_BYTES_MAX || !rpc::message::is_small(&arguments) {
-                Box::pin(self.authenticate(&arguments)).await?;
-            }
-            let _waiting =
-                self.account.try_reserve(Class::Request, arguments.len()).map_err(busy)?;
-            decoding =
-                Box::pin(self.account.enqueue(Queue::Decoding, bytes)).await.map_err(busy)?;
-        }
-        let Translated { datacenter, task, audited } =
-            self.method.translate(&arguments, &context.settings, context.audit.is_some())?;
-        drop(arguments);
-        self.audited = audited;
-        let (priority, blocks, writes) = task.describe();
-        let class = match priority {
-            Priority::Background => Class::Background,
-            _ => Class::of_request(self.account.flow(), priority == Priority::System, blocks),
-        };
-        // Others wait for the permit, so a blocking query counts its memory itself.
-        let (bytes, _decoding) = if blocks {
-            (bytes, Permit::default())
-        } else {
-            (bytes.min(DECODED_FREE_BYTES), std::mem::take(&mut decoding))
-        };
-        drop(decoding);
-        let meter = context.backend.admission().meter();
-        let endpoint = Endpoint("RPC", self.method.name);
-        let metered = meter.count(self.account.flow(), endpoint, blocks);
-        let response = async {
-            let memory =
-                self.account.reserve(class, REQUEST_OVERHEAD_BYTES + bytes).await.map_err(busy)?;
+    async fn respond(&self, arguments: Bytes) -> Result<Bytes, RequestError> {
+        let (agent, endpoint) = (self.agent, Endpoint("RPC", self.method.name));
+        let audit = agent.audit(self.method.name, &self.token).await;
+        let (decoding, Translated { datacenter, task, audited }) =
+            match self.decode(arguments).await {
+                Ok(decoded) => decoded,
+                Err(error) => {
+                    let work = Work::new(endpoint, Lifetime::Brief);
+                    agent
+                        .observe(&self.account, &work, audit)
+                        .end(pipeline::Outcome::of(Some(&error)), &[]);
+                    return Err(error);
+                }
+            };
+        let (work, writes) = (task.work(endpoint), task.writes());
+        let observation = agent.observe(&self.account, &work, audit);
+        let served = pin!(async {
+            let admission = Admission::new(&self.account, &work, decoding).await?;
+            let executed = pin!(self.execute(datacenter, task));
             let outcome = tokio::select! {
                 biased;
-                outcome = self.execute(datacenter, task) => outcome?,
-                error = memory.shed(), if blocks || class == Class::Background => return Err(busy(error)),
-                () = self.agent.draining.cancelled(), if !writes => return Err(errors::stopping()),
+                outcome = admission.unless_shed(executed) => outcome?,
+                () = agent.draining.cancelled(), if !writes => return Err(errors::stopping()),
             };
-            self.encode(&outcome, memory)
+            self.encode(&outcome, admission)
                 .map_err(|error| if writes { RequestError::lost_response() } else { error })
-        };
-        let response = response.await;
-        request_log::finish(&metered, self.account.flow(), endpoint, response.as_ref().err());
+        });
+        let response = observation.run(agent.request_context(), served).await;
+        // A caller may have sent a secret in place of an accessor ID.
+        let is_hidden = response.is_err() && self.method.name.starts_with("ACL.Token");
+        observation.end(
+            pipeline::Outcome::of(response.as_ref().err()),
+            if is_hidden { &[] } else { &audited },
+        );
         response
     }
 
-    /// Checks the token of a large call. Its field comes late, so the call was read without it.
-    async fn authenticate(&self, arguments: &[u8]) -> Result<(), RequestError> {
-        if self.account.flow().is_verified() {
-            return Ok(());
+    /// Translates the arguments when there is memory for them.
+    async fn decode(&self, arguments: Bytes) -> Result<(Decoding, Translated), RequestError> {
+        let context = &*self.agent.context;
+        let bytes = rpc::message::decoded_bytes(&arguments);
+        // The token comes late in a call, so the call was read without it.
+        let waiting = (bytes > DECODED_FREE_BYTES)
+            .then(|| self.account.try_reserve(Class::Request, arguments.len()))
+            .transpose()
+            .map_err(busy)?;
+        if waiting.is_some()
+            && (arguments.len() > REQUEST_BYTES_MAX || !rpc::message::is_small(&arguments))
+        {
+            let datacenter = text_field(&arguments, "Datacenter").unwrap_or_default();
+            let (token, elsewhere) = (self.token.clone(), self.agent.elsewhere(datacenter));
+            Box::pin(pipeline::authenticate_large(&context.acl_resolver, token, elsewhere)).await?;
         }
-        let _waiting = self.account.try_reserve(Class::Request, arguments.len()).map_err(busy)?;
-        let datacenter = text_field(arguments, "Datacenter").unwrap_or_default();
-        let backend = &self.agent.context.backend;
-        let (_, found) =
-            backend.send(datacenter, self.token.clone(), authentication::request()).await?;
-        authentication::check(&found)
+        let decoding = Decoding::admit(&self.account, bytes).await?;
+        Ok((
+            decoding,
+            self.method.translate(&arguments, &context.settings, context.audit.is_some())?,
+        ))
     }
 
     async fn execute(&self, datacenter: String, task: Task) -> Result<Outcome, RequestError> {
         let (context, token) = (&*self.agent.context, self.token.clone());
         match task {
             Task::Send(action, shape) => {
-                self.check_service(&action)?;
+                if let Action::Read(_, query) = &action {
+                    let elsewhere = self.agent.elsewhere(&datacenter);
+                    rules::check_query(&context.acl_resolver, &token, elsewhere, query).await?;
+                }
                 let response = context.backend.call(Request { datacenter, token, action }).await?;
                 Ok(Outcome::Response(shape, response))
             }
             Task::Ping => Ok(Outcome::Value(Value::Nil, None)),
-            Task::Deregister(given) => Box::pin(self.deregister(&datacenter, given)).await,
+            Task::Deregister(given) => {
+                let removal = rules::deregister(&context.backend, &datacenter, &token, given);
+                Ok(Outcome::Response(Shape::Done, Response::Written(Box::pin(removal).await?)))
+            }
             Task::Resolve(options, wanted) => {
                 Box::pin(resolution::answer(self.agent, &datacenter, token, options, wanted)).await
             }
@@ -286,41 +270,8 @@ impl Call<'_> {
         }
     }
 
-    /// Refuses a query for the proxies or gateways of a service that the caller cannot read. An
-    /// empty response would look like a service without instances.
-    fn check_service(&self, action: &Action) -> Result<(), RequestError> {
-        let Action::Read(
-            _,
-            Query::MeshHealth { service, .. } | Query::IngressHealth { service, .. },
-        ) = action
-        else {
-            return Ok(());
-        };
-        let caller = self.agent.context.backend.caller(&self.token);
-        caller.map_or(Ok(()), |it| it.require(acl::Resource::Service, &**service, acl::Level::Read))
-    }
-
-    async fn deregister(
-        &self,
-        datacenter: &str,
-        given: Deregistration,
-    ) -> Result<Outcome, RequestError> {
-        let remove = |it| {
-            let removal = operation::write(Write::Deregister(it));
-            self.agent.context.backend.send(datacenter, self.token.clone(), removal)
-        };
-        let check = input::remaining_check(&given);
-        let is_done = remove(given).await?;
-        if let Some(check) = check {
-            remove(check)
-                .await
-                .or_else(|error| if error.is_not_registered { Ok(true) } else { Err(error) })?;
-        }
-        Ok(Outcome::Response(Shape::Done, server::request::Response::Written(is_done)))
-    }
-
     /// Returns the response, which counts for the caller until it is sent.
-    fn encode(&self, outcome: &Outcome, memory: Reservation) -> Result<Bytes, RequestError> {
+    fn encode(&self, outcome: &Outcome, admission: Admission) -> Result<Bytes, RequestError> {
         let within = |bytes_max| {
             let mut out = self.header.begin("", bytes_max)?;
             outcome.encode(&mut out, &self.agent.context)?;
@@ -338,8 +289,6 @@ impl Call<'_> {
             bytes.shrink_to_fit();
             return self.account.pin_response(bytes.into()).map_err(busy);
         }
-        // A queued response can no longer be shed.
-        memory.reassign(self.account.flow(), Class::Response);
-        Ok(memory.attach(bytes.into()))
+        Ok(admission.into_response(self.account.flow()).attach(bytes.into()))
     }
 }

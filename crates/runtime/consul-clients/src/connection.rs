@@ -5,6 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use backend::pipeline::busy;
 use budget::Class;
 use budget::limits::MESSAGE_FREE_BYTES;
 use bytes::{Bytes, BytesMut};
@@ -19,7 +20,6 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use crate::Agent;
 use crate::args::invalid;
 use crate::call::Header;
-use crate::errors::busy;
 use crate::limits::{INPUT_BYTES, OUTPUT_BYTES_MAX, SILENCE_MAX};
 use crate::wire::frame::{Scanner, split_value, text_field};
 use crate::wire::yamux::{Event, Session};

@@ -73,11 +73,6 @@ pub fn stopping() -> RequestError {
     RequestError::new(ErrorKind::NoLeader, "No cluster leader: this server stops")
 }
 
-/// Returns the error for a call that exceeds a budget.
-pub fn busy(error: budget::Overloaded) -> RequestError {
-    RequestError::new(ErrorKind::Busy, String::from(error))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

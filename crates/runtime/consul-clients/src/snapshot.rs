@@ -2,9 +2,12 @@
 //! It then closes its half, and reads a header and, for a save, the archive.
 
 use std::io;
+use std::pin::pin;
 
+use backend::pipeline::{Lifetime, Outcome, Work, busy};
 use backend::transfer::{PIECE_BYTES, Piece, Pull, Push, RemoteTarget};
-use budget::{Class, RequestContext};
+use budget::Class;
+use budget::meter::Endpoint;
 use bytes::BytesMut;
 use model::Token;
 use model::restore::RestoreOptions;
@@ -16,7 +19,6 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 
 use crate::args::{self, Fields, invalid};
-use crate::call::Record;
 use crate::connection::read_values;
 use crate::wire::encode::Encoder;
 use crate::{Agent, errors, reply};
@@ -44,9 +46,8 @@ impl Order {
 
     /// Returns the server of a transfer if it is in another datacenter.
     fn elsewhere(&self, agent: &Agent, transfer: &Transfer) -> Option<RemoteTarget> {
-        let is_here = ["", &agent.context.settings.datacenter].contains(&self.datacenter.as_str());
-        (!is_here).then(|| RemoteTarget {
-            datacenter: self.datacenter.clone(),
+        agent.elsewhere(&self.datacenter).map(|datacenter| RemoteTarget {
+            datacenter: datacenter.to_owned(),
             server: transfer.server.clone(),
         })
     }
@@ -59,12 +60,14 @@ pub async fn serve(agent: &Agent, Wire { mut reader, mut writer }: Wire) -> io::
         timeout(HANDSHAKE_TIMEOUT, read_values(&mut reader, &mut input, 1, HEAD_BYTES)).await??;
     let order = Order::decode(&header).map_err(io::Error::other)?;
     let method = if order.is_restore { "Snapshot.Restore" } else { "Snapshot.Save" };
-    let record = Record::begin(agent, method, &agent.account(&order.token));
-    let context = RequestContext { source: agent.source(), ..RequestContext::default() };
-    let note = |error: Option<&RequestError>| record.iter().for_each(|it| it.end(error, &[]));
+    let audit = agent.audit(method, &order.token).await;
+    let work = Work::new(Endpoint("RPC", method), Lifetime::Brief);
+    let observation = agent.observe(&agent.account(&order.token), &work, audit);
+    let context = agent.request_context();
     if order.is_restore {
-        let restored = context.scope(restore(agent, &order, &mut reader, input)).await;
-        note(restored.as_ref().err());
+        let restored =
+            observation.run(context, pin!(restore(agent, &order, &mut reader, input))).await;
+        observation.end(Outcome::of(restored.as_ref().err()), &[]);
         if restored.is_err() {
             // The agent only reads the error after it has sent everything.
             let _ =
@@ -74,9 +77,9 @@ pub async fn serve(agent: &Agent, Wire { mut reader, mut writer }: Wire) -> io::
     } else {
         let request = operation::save_snapshot(order.is_stale);
         let backend = &agent.context.backend;
-        let begun =
-            context.scope(backend.send(&order.datacenter, order.token.clone(), request)).await;
-        note(begun.as_ref().err());
+        let begun = pin!(backend.send(&order.datacenter, order.token.clone(), request));
+        let begun = observation.run(context, begun).await;
+        observation.end(Outcome::of(begun.as_ref().err()), &[]);
         // Unread data would make the end of the connection a reset, which discards the archive.
         timeout(HANDSHAKE_TIMEOUT, reader.read(&mut [0])).await??;
         respond(&mut writer, begun.as_ref().map(|it| it.meta).map_err(Clone::clone)).await?;
@@ -119,11 +122,8 @@ async fn restore(
     let backend = &agent.context.backend;
     let request = operation::restore_snapshot(RestoreOptions::default());
     let begun = backend.send(&order.datacenter, order.token.clone(), request).await?;
-    let _memory = agent
-        .account(&order.token)
-        .reserve(Class::Request, 2 * PIECE_BYTES)
-        .await
-        .map_err(errors::busy)?;
+    let _memory =
+        agent.account(&order.token).reserve(Class::Request, 2 * PIECE_BYTES).await.map_err(busy)?;
     let push = |piece| {
         let (token, elsewhere) = (order.token.clone(), order.elsewhere(agent, &begun));
         backend.push(&begun.server, Push { transfer: begun.transfer, token, elsewhere, piece })

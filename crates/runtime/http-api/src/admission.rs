@@ -1,21 +1,25 @@
-//! Admission of HTTP requests: identifies the caller, selects the class, and reserves the memory.
+//! Admission of HTTP requests: their sizes for the [`pipeline`](backend::pipeline), and the memory of
+//! their connections.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::body::HttpBody as _;
 use backend::acl_resolver::AclResolver;
-use budget::limits::{DECODED_FREE_BYTES, REQUEST_BYTES_MAX, REQUEST_OVERHEAD_BYTES};
-use budget::{Account, Class, Flow, Permit, Queue, Reservation, Source, WriteGuard};
+use backend::pipeline::{Admission, Decoding, Lifetime, Work};
+use budget::limits::{REQUEST_BYTES_MAX, REQUEST_OVERHEAD_BYTES};
+use budget::{Account, Class, Flow, Reservation, Source, WriteGuard, meter};
 use http::request::Parts;
 use http::{Method, Version};
 use model::Token;
 use parking_lot::Mutex;
+use server::request::Priority;
 
 use crate::budgets::{decoded_bytes, waiting_bytes};
 use crate::extract::Call;
 use crate::limits::{IDENTIFY_DELAY, IDENTIFY_PART};
 use crate::reply::Failure;
+use crate::routes::Endpoint;
 
 /// Memory of a TCP connection. It counts for its address until a request identifies the caller.
 pub(crate) struct ConnectionMemory {
@@ -55,9 +59,8 @@ impl ConnectionMemory {
 #[derive(Default)]
 pub(crate) struct RequestMemory {
     /// The head, and a small body with its decoded form.
-    request: Reservation,
+    request: Admission,
     large_body: Reservation,
-    decoding: Permit,
     write: Option<WriteGuard>,
 }
 
@@ -80,16 +83,20 @@ pub(crate) fn metered_flow(call: &Call<'_>) -> Flow {
     flow
 }
 
-/// Returns whether a request is a blocking query.
-pub(crate) fn is_blocking(call: &Call<'_>, head: &Parts) -> bool {
-    head.method == Method::GET
-        && ["index", "hash"].iter().any(|name| !matches!(call.query.text(name), "" | "0"))
+/// Describes a request by its head.
+pub(crate) fn work(call: &Call<'_>, endpoint: &'static Endpoint, head: &Parts) -> Work {
+    let blocks = head.method == Method::GET
+        && ["index", "hash"].iter().any(|name| !matches!(call.query.text(name), "" | "0"));
+    Work {
+        endpoint: meter::Endpoint(endpoint.method.as_str(), call.pattern.path),
+        priority: if call.is_system { Priority::System } else { Priority::Normal },
+        lifetime: Lifetime::of_call(blocks),
+    }
 }
 
 /// Admitted blocking query.
 pub(crate) struct Watch<'a> {
     memory: Reservation,
-    is_system: bool,
     connection: Option<&'a ConnectionMemory>,
     /// Set if this agent has not verified the token.
     unverified: Option<(&'a AclResolver, Token, Source)>,
@@ -98,13 +105,14 @@ pub(crate) struct Watch<'a> {
 /// Admits a request, or fails with 429. The caller must await [`shed`] with the result.
 pub(crate) async fn admit<'a>(
     call: &mut Call<'a>,
+    work: &Work,
     head: &Parts,
 ) -> Result<Option<Watch<'a>>, Failure> {
     let connection = call.connection;
     let is_read = head.method == Method::GET;
     let is_system = call.is_system;
     let body = call.small_body_bytes();
-    let blocks = is_blocking(call, head);
+    let blocks = work.lifetime == Lifetime::Blocking;
     if is_read && !blocks && body == 0 && head.version != Version::HTTP_2 {
         // A client agent forwards reads without resolving their tokens. The connection would then
         // count toward the cap on unverified callers, although it has a valid token.
@@ -120,25 +128,22 @@ pub(crate) async fn admit<'a>(
     if !is_read && account.flow().is_verified() {
         call.memory.write = connection.map(|it| it.reservation.protect_write());
     }
-    let class = Class::of_request(account.flow(), is_system, blocks);
-    let bytes = REQUEST_OVERHEAD_BYTES
-        + call.head_bytes
-        + body
-        + if blocks { waiting_bytes(head) } else { 0 };
-    let memory = account.reserve(class, bytes).await.map_err(|it| Failure::from(it).closing())?;
+    let bytes = call.head_bytes + body + if blocks { waiting_bytes(head) } else { 0 };
+    let admission = Admission::new(&account, work, Decoding::unneeded(bytes)).await;
+    let admission = admission.map_err(|it| Failure::from(it).closing())?;
     if !blocks {
-        call.memory.request = memory;
+        call.memory.request = admission;
         return Ok(None);
     }
     let resolver = &call.state.acl_resolver;
     let unverified =
         (!account.flow().is_verified()).then(|| (resolver, call.token(), call.source()));
-    Ok(Some(Watch { memory, is_system, connection, unverified }))
+    Ok(Some(Watch { memory: admission.memory, connection, unverified }))
 }
 
 /// Waits until a blocking query is shed. Never returns for other requests.
-pub(crate) async fn shed(watch: Option<&Watch<'_>>) -> Failure {
-    let Some(Watch { memory, is_system, connection, unverified }) = watch else {
+pub(crate) async fn shed(watch: Option<&Watch<'_>>, work: &Work) -> Failure {
+    let Some(Watch { memory, connection, unverified }) = watch else {
         return std::future::pending().await;
     };
     // Unverified queries are shed first, so a lasting one is worth a request to the servers.
@@ -147,8 +152,9 @@ pub(crate) async fn shed(watch: Option<&Watch<'_>>) -> Failure {
             tokio::time::sleep(IDENTIFY_DELAY).await;
             Box::pin(resolver.identify(token)).await;
             let account = resolver.account(token, *source);
-            memory.reassign(account.flow(), Class::of_request(account.flow(), *is_system, true));
-            ConnectionMemory::assign(*connection, *is_system, || account.flow().clone());
+            memory.reassign(account.flow(), work.class(account.flow()));
+            let watches_lock = work.priority == Priority::System;
+            ConnectionMemory::assign(*connection, watches_lock, || account.flow().clone());
         }
         std::future::pending().await
     };
@@ -218,15 +224,12 @@ impl Call<'_> {
         let bytes = decoded_bytes(&self.forwarding.body);
         if self.blocking().is_ok_and(|(index, _)| index > 0) {
             // Others wait for a permit, so a blocking query must not keep one.
-            self.memory.request = Box::pin(self.admit_stream(bytes)).await?.0;
-        } else if bytes <= DECODED_FREE_BYTES {
-            self.memory
-                .request
-                .resize_or_wait(REQUEST_OVERHEAD_BYTES + self.head_bytes + bytes)
-                .await?;
-        } else {
-            self.memory.decoding = self.account().enqueue(Queue::Decoding, bytes).await?;
+            self.memory.request.memory = Box::pin(self.admit_stream(bytes)).await?.0;
+            return Ok(());
         }
-        Ok(())
+        let mut admission = std::mem::take(&mut self.memory.request);
+        let added = admission.add_body(|| self.account(), self.head_bytes, bytes).await;
+        self.memory.request = admission;
+        Ok(added?)
     }
 }

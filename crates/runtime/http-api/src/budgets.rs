@@ -2,12 +2,10 @@
 //! body and the CPU time of filters.
 
 use backend::acl_resolver::AclResolver;
-use backend::{Backend, authentication};
 use budget::Trust;
 use budget::limits::{REQUEST_BYTES_MAX, REQUEST_ITEMS_MAX};
 use model::Token;
 use rpc::limits::{CONTENT_COPIES, ELEMENT_BYTES, FIELD_BYTES};
-use server::request::RequestError;
 
 use super::limits::ROUTER_BYTES;
 
@@ -28,26 +26,6 @@ impl Allowance {
         }
         self.items += item_starts(chunk).count();
         self.items <= REQUEST_ITEMS_MAX
-    }
-}
-
-/// Checks that a caller can send a large request. `elsewhere` is the destination if it is another
-/// datacenter.
-pub(crate) async fn require_authentication(
-    resolver: &AclResolver,
-    backend: &Backend,
-    token: Token,
-    elsewhere: Option<&str>,
-) -> Result<(), RequestError> {
-    match resolver.caller(&token).await {
-        Ok(caller) if caller.is_authenticated() => Ok(()),
-        Ok(_) if elsewhere.is_none() => Err(authentication::too_large()),
-        // The token may be newer than the cache of this agent, or local to another datacenter.
-        Ok(_) | Err(_) => {
-            let asked =
-                backend.send(elsewhere.unwrap_or_default(), token, authentication::request());
-            authentication::check(&asked.await?.1)
-        }
     }
 }
 

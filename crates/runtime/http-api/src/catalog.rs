@@ -1,10 +1,11 @@
 //! `/v1/catalog`.
 
 use backend::audited;
+use backend::pipeline::rules;
 use model::{Deregistration, NodeName, NodeService, Registration, ServiceName};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use server::request::{MeshQuery, Query, Write};
+use server::request::{MeshQuery, Query};
 use server::{input, operation};
 
 use super::extract::Call;
@@ -29,17 +30,9 @@ pub async fn deregister(call: &mut Call<'_>) -> HttpResult {
     let deregistration: Deregistration = local_change(call).await?;
     call.audit(|| [audited::of_deregistration(&deregistration)]);
     let datacenter = call.datacenter_or(&deregistration.datacenter);
-    let check = input::remaining_check(&deregistration);
-    let is_done = call.write_in(&datacenter, Write::Deregister(deregistration)).await?;
-    if let Some(check) = check {
-        let removal = operation::write(Write::Deregister(check));
-        match call.state.backend.send(&datacenter, call.token(), removal).await {
-            Err(error) if error.is_not_registered => {}
-            Err(error) => return Err(error.into()),
-            Ok(_) => {}
-        }
-    }
-    Ok(Reply::boolean(is_done))
+    let removed =
+        rules::deregister(&call.state.backend, &datacenter, &call.token(), deregistration).await;
+    Ok(Reply::boolean(removed.inspect_err(|error| call.forwarding.observe(error))?))
 }
 
 /// Decodes a change of the local catalog.

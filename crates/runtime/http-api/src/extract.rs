@@ -8,10 +8,10 @@ use std::time::Duration;
 use axum::body::{Body, HttpBody};
 use budget::limits::REQUEST_BYTES_MAX;
 use bytes::{Bytes, BytesMut};
-use futures::{FutureExt as _, TryFutureExt as _};
-use http::header::CONTENT_LENGTH;
+use futures::{FutureExt as _, TryFutureExt as _, TryStreamExt as _};
+use http::header::{CONTENT_LENGTH, EXPECT};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
-use http_body_util::BodyExt;
+use http_body_util::{BodyExt, Limited};
 pub use lenient::parse_bool;
 use model::{ErrorReason, NodeName, TextMap, Token, parse_duration};
 use parking_lot::Mutex;
@@ -24,10 +24,10 @@ use server::request::{
 use super::HttpState;
 use super::accept::preferred;
 use super::admission::{ConnectionMemory, RequestMemory};
-use super::budgets::{Allowance, require_authentication};
+use super::budgets::Allowance;
 use super::decode::{self, DecodeError};
 use super::forwarding::Forwarding;
-use super::limits::{BODY_BYTES_MAX, BODY_PAUSE_MAX};
+use super::limits::{BODY_BYTES_MAX, BODY_PAUSE_MAX, UNREAD_BODY_WAIT};
 use super::properties::Pattern;
 use super::query::Query;
 use super::reply::{Failure, HttpResult, Reply};
@@ -257,6 +257,11 @@ impl Call<'_> {
         !["", &self.state.datacenter].contains(&self.query.text("dc"))
     }
 
+    /// Returns the datacenter of the request, unless it is this one.
+    pub(crate) fn elsewhere(&self) -> Option<&str> {
+        self.is_elsewhere().then(|| self.query.text("dc"))
+    }
+
     /// Returns the node for sorting results by distance; `_agent` is this node. Empty for none.
     #[must_use]
     pub fn near(&self) -> NodeName {
@@ -391,6 +396,20 @@ impl Call<'_> {
         std::mem::take(self.body.get_mut())
     }
 
+    /// Discards a small body that was not read, such as the `{}` that some libraries send to renew
+    /// a session. Returns false if a part remains, so that the connection cannot be used again.
+    pub(crate) async fn skip_body(&mut self) -> bool {
+        let body = self.take_stream();
+        // With `Expect`, the client would only send the body if we asked for it.
+        if body.size_hint().lower() > REQUEST_BYTES_MAX as u64 || self.headers.contains_key(EXPECT)
+        {
+            return false;
+        }
+        let frames = Limited::new(body, REQUEST_BYTES_MAX).into_data_stream();
+        let rest = frames.try_for_each(|_| std::future::ready(Ok(())));
+        tokio::time::timeout(UNREAD_BODY_WAIT, rest).await.is_ok_and(|rest| rest.is_ok())
+    }
+
     /// Reads the body up to `max` bytes. `too_large` creates the error message for a larger body or
     /// `Content-Length`. The body of an unauthenticated caller must be small.
     pub async fn take_body_within(
@@ -424,13 +443,9 @@ impl Call<'_> {
                 return Err(refuse(max as u64 + 1));
             }
             if allowance.take_if(|allowance| !allowance.admits(&frame, length)).is_some() {
-                let elsewhere = self.is_elsewhere().then(|| self.query.text("dc"));
-                let checked = require_authentication(
-                    &self.state.acl_resolver,
-                    &self.state.backend,
-                    self.token(),
-                    elsewhere,
-                );
+                let resolver = &self.state.acl_resolver;
+                let checked =
+                    backend::pipeline::authenticate_large(resolver, self.token(), self.elsewhere());
                 Box::pin(checked).await.map_err(|error| Failure::from(error).closing())?;
             }
             if !is_reserved

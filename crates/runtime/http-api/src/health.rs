@@ -1,6 +1,6 @@
 //! `/v1/health`.
 
-use acl::{Level, Resource};
+use backend::pipeline::rules;
 use model::{NodeName, ServiceName};
 use server::operation;
 use server::request::{Query, TargetQuery};
@@ -68,31 +68,22 @@ fn passing(call: &Call<'_>) -> Result<bool, Failure> {
 
 /// Returns the mesh endpoints of a service with their checks.
 pub async fn connect(call: &mut Call<'_>) -> HttpResult {
-    let options = call.read_options()?;
     let service = ServiceName::new(call.name("Missing service name")?);
-    // An empty response would look like a service without instances.
-    call.caller().await?.require(Resource::Service, &*service, Level::Read)?;
-    let passing = passing(call)?;
-    let near = call.near();
-    let meta = call.node_meta();
-    call.cached_read(options, Query::MeshHealth { service, tags: call.tags(), passing, near, meta })
-        .await
+    let (tags, passing, near, meta) = (call.tags(), passing(call)?, call.near(), call.node_meta());
+    proxies(call, Query::MeshHealth { service, tags, passing, near, meta }).await
 }
 
 /// Returns the ingress gateways of a service with their checks.
 pub async fn ingress(call: &mut Call<'_>) -> HttpResult {
-    let options = call.read_options()?;
     let service = ServiceName::new(call.name("Missing service name")?);
-    // An empty response would look like a service without instances.
-    call.caller().await?.require(Resource::Service, &*service, Level::Read)?;
-    let passing = passing(call)?;
-    let near = call.near();
-    let meta = call.node_meta();
-    call.cached_read(
-        options,
-        Query::IngressHealth { service, tags: call.tags(), passing, near, meta },
-    )
-    .await
+    let (tags, passing, near, meta) = (call.tags(), passing(call)?, call.near(), call.node_meta());
+    proxies(call, Query::IngressHealth { service, tags, passing, near, meta }).await
+}
+
+async fn proxies(call: &mut Call<'_>, query: Query) -> HttpResult {
+    let options = call.read_options()?;
+    rules::check_query(&call.state.acl_resolver, &call.token(), call.elsewhere(), &query).await?;
+    call.cached_read(options, query).await
 }
 
 /// Returns the checks of a node and its services.

@@ -83,6 +83,8 @@ pub const HTTP2_REQUEST_BYTES: usize = 16 * 1024;
 pub const HEAD_WAIT: Duration = Duration::from_secs(120);
 /// Maximum pause within a request body.
 pub const BODY_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// Time for which a response waits for a small body that its endpoint does not read.
+pub const UNREAD_BODY_WAIT: Duration = Duration::from_secs(2);
 /// Time for requests in progress to finish when the server stops.
 pub const STOP_WAIT: Duration = Duration::from_secs(2);
 /// Time for a request to finish after its client has closed the sending side, which looks the same

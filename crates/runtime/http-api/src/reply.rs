@@ -331,6 +331,11 @@ impl Failure {
         self
     }
 
+    /// Returns whether the connection is closed after the response.
+    pub(crate) fn is_closing(&self) -> bool {
+        self.close
+    }
+
     /// Reports that the leader has recorded the deletion of the caller's token.
     #[must_use]
     pub fn with_deleted_token(mut self) -> Self {

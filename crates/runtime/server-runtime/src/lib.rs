@@ -31,7 +31,6 @@ mod primary;
 mod query_failover;
 mod reads;
 pub mod replication;
-pub mod request_log;
 mod restore;
 mod route_health;
 mod routing;

@@ -31,8 +31,6 @@ pub(super) static RENEWED: Timer = Timer::new("session.renew");
 pub(super) static RESOLVED: Timer = Timer::new("acl.ResolveToken");
 /// Token resolutions that the cache could not answer.
 pub(super) static MISSED: Counter = Counter::new("acl.token.cache_miss");
-/// Requests of other agents that ended with an error.
-pub(super) static FAILED: Counter = Counter::new("rpc.request_error");
 
 pub(super) static BLOCKING: AtomicU64 = AtomicU64::new(0);
 pub(super) static SUBSCRIPTIONS: AtomicU64 = AtomicU64::new(0);

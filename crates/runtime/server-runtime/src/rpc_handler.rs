@@ -2,9 +2,12 @@
 
 use std::sync::Arc;
 
-use budget::limits::{DECODED_FREE_BYTES, REQUEST_OVERHEAD_BYTES};
+use backend::pipeline::{
+    Admission, Decoding, Entrance, Lifetime, Observation, Outcome, Work, busy,
+};
+use budget::limits::REQUEST_OVERHEAD_BYTES;
 use budget::meter::Endpoint;
-use budget::{Account, Class, Permit, Queue, RequestContext, Reservation, Source};
+use budget::{Account, Class, RequestContext, Source};
 use bytes::Bytes;
 use model::ErrorReason;
 use rpc::calls::Reply;
@@ -12,11 +15,9 @@ use rpc::frame::ConnectionKind;
 use rpc::message::{self, Method};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use server::request::{Action, Description, ErrorKind, Priority, Request, RequestError};
-use telemetry::traces::Span;
+use server::request::{Action, ErrorKind, Priority, RequestError};
 
-use crate::request_log;
-use crate::server::{Server, busy};
+use crate::server::Server;
 
 /// RPC handler of a server. Clones share it.
 #[derive(Clone)]
@@ -81,19 +82,21 @@ impl rpc::calls::Handler for RpcHandler {
                     message::encode(&offer.map(|offer| server.handle_offer(&offer))).into()
                 }
                 (ConnectionKind::Requests, Some(Method::Pull)) => {
-                    Box::pin(answer(&server, &payload, |pull| server.pull(pull)))
+                    Box::pin(answer(&server, "Pull", &payload, |pull| server.pull(pull)))
                         .await
                         .unwrap_or_else(failure)
                 }
                 (ConnectionKind::Requests, Some(Method::Push)) => {
-                    Box::pin(answer(&server, &payload, |push| server.push(push)))
+                    Box::pin(answer(&server, "Push", &payload, |push| server.push(push)))
                         .await
                         .unwrap_or_else(failure)
                 }
                 (ConnectionKind::AutoConfig, Some(Method::AutoConfig)) => {
-                    Box::pin(answer(&server, &payload, |it| server.configure_client(it)))
-                        .await
-                        .unwrap_or_else(failure)
+                    Box::pin(answer(&server, "AutoConfig", &payload, |it| {
+                        server.configure_client(it)
+                    }))
+                    .await
+                    .unwrap_or_else(failure)
                 }
                 (
                     ConnectionKind::Entries
@@ -113,56 +116,37 @@ impl rpc::calls::Handler for RpcHandler {
     }
 }
 
-fn classify(request: &Request, priority: Priority, account: &Account) -> Class {
-    let is_read = matches!(request.action, Action::Read(..));
-    if priority == Priority::Background || (is_read && RequestContext::current().is_background) {
-        return Class::Background;
-    }
-    Class::of_request(account.flow(), priority == Priority::System, message::is_blocking(request))
-}
-
-/// Waits until a call may be decoded. The reservation covers it while it waits, and later its
-/// reply.
-async fn admit_decoding(
-    account: &Account,
-    bytes: usize,
-) -> Result<(Reservation, Permit), RequestError> {
-    let reserved = REQUEST_OVERHEAD_BYTES + bytes.min(DECODED_FREE_BYTES);
-    let memory = account.reserve(Class::Request, reserved).await.map_err(busy)?;
-    Ok((memory, account.enqueue(Queue::Decoding, bytes).await.map_err(busy)?))
-}
-
-/// Estimates the memory of a call. Returns an error if this server is too small for it.
-fn decoded_bytes(payload: &[u8]) -> Result<usize, RequestError> {
+/// Waits until a call may be decoded. Returns an error if this server is too small for it.
+async fn admit(account: &Account, payload: &[u8]) -> Result<Decoding, RequestError> {
     message::call_limit().check("the request", payload.len())?;
-    Ok(message::decoded_bytes(payload))
+    Decoding::admit(account, message::decoded_bytes(payload)).await
 }
 
 /// Decodes and executes a call that does not block, when there is memory for it.
 async fn answer<T: DeserializeOwned, R: Serialize, F: Future<Output = Result<R, RequestError>>>(
     server: &Server,
+    name: &'static str,
     payload: &[u8],
     execute: impl FnOnce(T) -> F,
 ) -> Result<Reply, RequestError> {
     let account = server.account_of_call(payload, RequestContext::current().source);
-    let (memory, _permit) = admit_decoding(&account, decoded_bytes(payload)?).await?;
+    let work = Work::new(Endpoint("RPC", name), Lifetime::Brief);
+    let admission = Admission::new(&account, &work, admit(&account, payload).await?).await?;
     let response = match message::decode_bounded(payload) {
         Ok(call) => execute(call).await,
         Err(error) => Err(unreadable(&error)),
     };
-    Ok(Reply { payload: message::encode(&response), memory })
+    Ok(Reply {
+        payload: message::encode(&response),
+        memory: admission.into_response(account.flow()),
+    })
 }
 
 /// Executes an encoded request when there is memory for it.
 async fn respond(server: &Server, method: Method, payload: &Bytes) -> Result<Reply, RequestError> {
-    let account = server.account_of_call(payload, RequestContext::current().source);
-    let bytes = decoded_bytes(payload)?;
-    // A small request is decoded first, because its class decides its admission.
-    let large = if bytes > DECODED_FREE_BYTES {
-        Some(Box::pin(admit_decoding(&account, bytes)).await?)
-    } else {
-        None
-    };
+    let context = RequestContext::current();
+    let account = server.account_of_call(payload, context.source);
+    let decoding = admit(&account, payload).await?;
     let (request, trace) = match message::decode_request(payload) {
         Ok(decoded) => decoded,
         Err(error) => {
@@ -171,38 +155,27 @@ async fn respond(server: &Server, method: Method, payload: &Bytes) -> Result<Rep
             return Ok(Reply { memory, ..failure(unreadable(&error)) });
         }
     };
-    let Description { label: (verb, route), priority, can_repeat, .. } = request.action.describe();
-    let class = classify(&request, priority, &account);
-    let bytes = bytes + REQUEST_OVERHEAD_BYTES;
-    let endpoint = Endpoint(verb, route);
-    // The first server counts a request, and not also the leader.
-    let metered = (!matches!(method, Method::Forwarded | Method::Relayed)).then(|| {
-        account.controller().meter().count(account.flow(), endpoint, message::is_blocking(&request))
-    });
-    let finish = |error: Option<&RequestError>| {
-        if let Some(metered) = &metered {
-            request_log::finish(metered, account.flow(), endpoint, error);
-        }
+    let (mut work, can_repeat) = (Work::of(&request.action), request.action.describe().can_repeat);
+    if context.is_background && matches!(request.action, Action::Read(..)) {
+        work.priority = Priority::Background;
+    }
+    let entrance = match method {
+        Method::Forwarded | Method::Relayed => Entrance::Forwarded(trace),
+        _ => Entrance::Rpc(trace),
     };
-    let refuse = |error| {
-        let error = busy(error);
-        finish(Some(&error));
-        error
-    };
-    let (memory, _permit) = match large {
-        // Others wait for the permit, so a blocking query must not keep it.
-        Some(admitted) if message::is_blocking(&request) => {
-            drop(admitted);
-            (account.try_reserve(class, bytes).map_err(refuse)?, Permit::default())
+    let observation =
+        Observation::begin(account.controller(), entrance, account.flow().clone(), &work, None);
+    let admission = match Admission::new(&account, &work, decoding).await {
+        Ok(admission) => admission,
+        Err(error) => {
+            observation.end(Outcome::of(Some(&error)), &[]);
+            return Err(error);
         }
-        Some(admitted) => admitted,
-        None => (account.reserve(class, bytes).await.map_err(refuse)?, Permit::default()),
     };
     // A traced payload ends with the caller's span, which must not reach the leader.
     let encoded = trace.is_none().then_some(payload);
-    let span = Span::of_call(trace, "rpc");
     let response = {
-        let work = std::pin::pin!(async {
+        let call = std::pin::pin!(async {
             match method {
                 Method::Relayed => Box::pin(server.call_relayed(request)).await,
                 Method::Forwarded => server.call_forwarded(request).await,
@@ -212,22 +185,13 @@ async fn respond(server: &Server, method: Method, payload: &Bytes) -> Result<Rep
                 _ => server.call_encoded(request, encoded).await,
             }
         });
-        tokio::select! {
-            biased;
-            response = span.run(work) => response,
-            error = memory.shed() => Err(busy(error)),
-        }
+        observation.run(context, std::pin::pin!(admission.unless_shed(call))).await
     };
-    finish(response.as_ref().err());
-    if class <= Class::LockWatch {
-        // A queued reply can no longer be shed.
-        memory.reassign(account.flow(), Class::Response);
-    }
-    let response = span.end_with(response);
+    observation.end(Outcome::of(response.as_ref().err()), &[]);
     let payload = message::encode_brief(&response).unwrap_or_else(|| {
         account.run_expensive_now(|| message::encode_response(can_repeat, &response))
     });
-    Ok(Reply { payload, memory })
+    Ok(Reply { payload, memory: admission.into_response(account.flow()) })
 }
 
 fn unreadable(cause: &message::DecodeError) -> RequestError {

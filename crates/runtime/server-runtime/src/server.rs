@@ -9,7 +9,7 @@ use backend::failures::RecentRefusals;
 use backend::rate_limit::Rates;
 use backend::tokens::now;
 use backend::transfer::Transfers;
-use budget::{Overloaded, SizeLimits};
+use budget::SizeLimits;
 use history::History;
 use model::{NodeName, Token};
 use parking_lot::Mutex;
@@ -22,7 +22,7 @@ use serf::Pool;
 use server::ResultCache;
 use server::acl::{AclSettings, Caller, Guard};
 use server::leader::coordinates::CoordinateBatch;
-use server::request::{ErrorKind, Request, RequestError, Response};
+use server::request::{Request, RequestError, Response};
 use state::{Quota, View};
 
 use super::connect_ca::ConnectCa;
@@ -114,11 +114,6 @@ impl From<ProposeError> for Attempt {
             ProposeError::Failed(error) => Self::Done(Err(error)),
         }
     }
-}
-
-/// Returns the error for a request that was not started for lack of memory.
-pub(super) fn busy(error: Overloaded) -> RequestError {
-    RequestError::new(ErrorKind::Busy, String::from(error))
 }
 
 /// Settings and configured parts of a server. It has no default, so that none can be forgotten.

@@ -1,5 +1,6 @@
 //! Writes on the leader: validates them, proposes their commands, and converts the outcomes.
 
+use backend::pipeline::busy;
 use budget::{Queue, RequestContext};
 use model::{KvVerb, Token, TxnOp, TxnRead};
 use raft::node::ProposeError;
@@ -11,7 +12,7 @@ use state::limits::OTHER_STEPS;
 use state::{Cost, Outcome, View};
 
 use crate::metrics;
-use crate::server::{Attempt, Server, busy};
+use crate::server::{Attempt, Server};
 
 impl Server {
     /// Returns the commands for the coordinates received since the last call.

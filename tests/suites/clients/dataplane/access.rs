@@ -28,14 +28,14 @@ fn bootstrap(client: &Client, token: &str, proxy: &str) -> Result<String, u8> {
     client.call(Method::Bootstrap, token, &request).map(|it: BootstrapResponse| it.identity)
 }
 
-fn login(client: &Client, bearer: &str) -> Result<(String, String), u8> {
+pub(super) fn login(client: &Client, bearer: &str) -> Result<(String, String), u8> {
     let (auth_method, bearer_token) = ("pods".to_owned(), bearer.to_owned());
     let request = LoginRequest { auth_method, bearer_token, ..LoginRequest::default() };
     let token = client.call::<LoginResponse>(Method::Login, "", &request)?.token.expect("a token");
     Ok((token.accessor_id, token.secret_id))
 }
 
-fn logout(client: &Client, token: &str) -> Result<Empty, u8> {
+pub(super) fn logout(client: &Client, token: &str) -> Result<Empty, u8> {
     let request = LogoutRequest { token: token.to_owned(), datacenter: String::new() };
     client.call(Method::Logout, "", &request)
 }

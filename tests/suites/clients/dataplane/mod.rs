@@ -3,6 +3,7 @@
 
 mod access;
 mod client;
+mod entrances;
 mod library;
 mod limits;
 mod moves;

@@ -2,21 +2,12 @@
 
 use std::collections::HashMap;
 
+use backend::instances::Update;
 use bytes::Bytes;
-use model::CheckServiceNode;
 use server::request::RequestError;
-use server::request::views::RowChange;
 use server::views::{VersionedRows, decode_instance};
 
 use super::events::{Change, InstanceName};
-
-/// Result of a read.
-pub enum Update {
-    /// Differences from [`Known::view`].
-    Delta(Vec<RowChange>),
-    /// All instances, from a server without memory for deltas.
-    Whole(Vec<Change>),
-}
 
 /// Names of the instances of an agent.
 #[derive(Default)]
@@ -25,12 +16,6 @@ pub struct Known {
     pub view: VersionedRows<InstanceName>,
     /// Encoded instances of the last result, if that was a whole one.
     whole: HashMap<InstanceName, Bytes>,
-}
-
-impl Update {
-    pub fn whole(rows: &[CheckServiceNode]) -> Self {
-        Self::Whole(rows.iter().map(Change::put).collect())
-    }
 }
 
 impl Known {
@@ -46,7 +31,7 @@ impl Known {
         let mut before = std::mem::take(&mut self.whole);
         let (mut gone, mut changed) = (Vec::new(), Vec::new());
         match update {
-            Update::Delta(changes) => {
+            Update::Delta(changes, _) => {
                 for (key, row) in changes {
                     let put =
                         row.as_ref().map(decode_instance).transpose()?.map(|it| Change::put(&it));
@@ -59,7 +44,7 @@ impl Known {
             }
             Update::Whole(rows) => {
                 gone.extend(std::mem::take(&mut self.view).values().cloned());
-                for put in rows {
+                for put in rows.iter().map(Change::put) {
                     self.whole.insert(put.name.clone(), put.row.clone());
                     if before.remove(&put.name).as_ref() != Some(&put.row) {
                         changed.push(put);
@@ -80,6 +65,8 @@ mod tests {
     use serde_json::json;
     use server::request::views::EncodedRow;
 
+    use model::CheckServiceNode;
+
     use super::*;
 
     fn row((id, port): (&u8, &u8)) -> CheckServiceNode {
@@ -95,7 +82,7 @@ mod tests {
             EncodedRow { hash: u128::from(*it.1), size: 0, data }
         };
         let change = |id| (Bytes::from(vec![id]), ports.get_key_value(&id).map(encode));
-        Update::Delta((0..8).map(change).collect())
+        Update::Delta((0..8).map(change).collect(), Default::default())
     }
 
     proptest! {
@@ -107,7 +94,7 @@ mod tests {
             let (mut known, mut copy) = (Known::default(), HashMap::new());
             for (is_delta, ports) in results {
                 let rows = Vec::from_iter(ports.iter().map(row));
-                let update = if is_delta { delta(&ports) } else { Update::whole(&rows) };
+                let update = if is_delta { delta(&ports) } else { Update::Whole(rows.clone().into()) };
                 for change in known.apply(1, update).unwrap() {
                     if change.is_removal {
                         prop_assert!(copy.remove(&change.name).is_some());
@@ -118,7 +105,7 @@ mod tests {
                 let expected = rows.iter().map(Change::put).map(|it| (it.name, it.row));
                 prop_assert_eq!(&copy, &expected.collect());
                 if !is_delta {
-                    prop_assert!(known.apply(1, Update::whole(&rows)).unwrap().is_empty());
+                    prop_assert!(known.apply(1, Update::Whole(rows.clone().into())).unwrap().is_empty());
                 }
             }
         }

@@ -1,7 +1,6 @@
 //! The gRPC method `Subscribe`, with which an agent keeps its own copy of a service's health.
 //!
-//! Each stream reads like a view (see [`server::views`]), so a change costs the same for any number of
-//! instances. An agent that returns always gets all instances again.
+//! An agent that returns always gets all instances again.
 
 mod events;
 mod known;
@@ -9,9 +8,11 @@ mod known;
 use std::io;
 use std::sync::Arc;
 
+use backend::instances::InstanceReader;
+use backend::pipeline::{Lifetime, Outcome, Work};
 use budget::limits::REQUEST_BYTES_MAX;
-use budget::meter::{Endpoint, Rejection};
-use budget::{Account, Class, RequestContext, Reservation};
+use budget::meter::Endpoint;
+use budget::{Account, Class, Reservation};
 use bytes::Bytes;
 use h2::RecvStream;
 use h2::server::SendResponse;
@@ -19,8 +20,7 @@ use model::{NodeName, TextMap, Token};
 use rpc::limits::HANDSHAKE_TIMEOUT;
 use rpc::wire::Wire;
 use server::operation;
-use server::request::views::HeldView;
-use server::request::{Body, Consistency, ErrorKind, ReadOptions, RequestError, Response, Rows};
+use server::request::{Consistency, ErrorKind, ReadOptions, RequestError};
 use telemetry::audit::AuditedObject;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -29,8 +29,7 @@ use xds_server::grpc::{self, Limited, Requests, Responses, exhausted};
 use xds_server::inbox::Inbox;
 
 use self::events::Event;
-use self::known::{Known, Update};
-use crate::call::Record;
+use self::known::Known;
 use crate::limits::{SUBSCRIPTION_BYTES, SUBSCRIPTIONS_MAX};
 use crate::{Agent, errors};
 
@@ -130,24 +129,20 @@ async fn subscribe(
     let token = Token::new(&wanted.token);
     let account = agent.account(&token);
     drop(memory);
-    let record = Record::begin(&agent, PATH, &account);
-    let metered = account.controller().meter().count(account.flow(), Endpoint("gRPC", PATH), true);
-    let mut stream = Stream {
-        agent: &agent,
-        wanted: &wanted,
-        token,
-        account: &account,
-        has_copy: wanted.index > 0,
-    };
-    let context = RequestContext { source: agent.source(), ..RequestContext::default() };
-    let ended = context.scope(stream.follow(&mut responses)).await;
+    let audit = agent.audit(PATH, &token).await;
+    let observation =
+        agent.observe(&account, &Work::new(Endpoint("gRPC", PATH), Lifetime::Stream), audit);
+    let reader = wanted.reader(&agent, token);
+    let mut stream = Stream { reader, account: &account, has_copy: wanted.index > 0 };
+    let ended = observation
+        .run(agent.request_context(), std::pin::pin!(stream.follow(&mut responses)))
+        .await;
     let error = if let Err(End::Failed(error)) = &ended { Some(error) } else { None };
-    record
-        .inspect(|it| it.end(error, &[AuditedObject::new("service", "get", wanted.service(), "")]));
+    observation
+        .end(Outcome::of(error), &[AuditedObject::new("service", "get", wanted.service(), "")]);
     let status = match ended {
         Ok(()) => return,
         Err(End::Failed(error)) if error.kind == ErrorKind::Denied => {
-            metered.reject(Rejection::Denied);
             // After any other status, the agent would keep answering from its copy.
             if stream.has_copy { restart() } else { Status::unknown(errors::text(&error)) }
         }
@@ -195,6 +190,29 @@ impl Subscription {
     fn service(&self) -> &str {
         self.subject.as_ref().map_or(&self.service, |subject| &subject.service)
     }
+
+    fn reader(&self, agent: &Agent, token: Token) -> InstanceReader {
+        let service = self.service().into();
+        let query = if self.topic == HEALTH {
+            operation::service_health(
+                service,
+                Vec::new(),
+                false,
+                NodeName::default(),
+                TextMap::new(),
+            )
+        } else {
+            operation::mesh_health(service, false)
+        };
+        let peer = self.subject.as_ref().map(|it| &it.peer).filter(|it| !it.is_empty());
+        InstanceReader {
+            backend: agent.context.backend.clone(),
+            datacenter: self.datacenter.clone(),
+            token,
+            options: ReadOptions { consistency: Consistency::Stale, ..ReadOptions::default() },
+            query: if let Some(peer) = peer { query.imported(peer) } else { query },
+        }
+    }
 }
 
 /// Reason why a stream ends.
@@ -216,54 +234,13 @@ impl From<Status> for End {
 }
 
 struct Stream<'a> {
-    agent: &'a Agent,
-    wanted: &'a Subscription,
-    token: Token,
+    reader: InstanceReader,
     account: &'a Account,
     /// True if the agent has instances from this stream or an earlier one.
     has_copy: bool,
 }
 
 impl Stream<'_> {
-    /// Returns an update with its index, once that is above `min_index` or the wait ends.
-    async fn read(&self, known: &Known, min_index: u64) -> Result<(u64, Update), RequestError> {
-        let service = self.wanted.service().into();
-        let query = if self.wanted.topic == HEALTH {
-            operation::service_health(
-                service,
-                Vec::new(),
-                false,
-                NodeName::default(),
-                TextMap::new(),
-            )
-        } else {
-            operation::mesh_health(service, false)
-        };
-        let peer = self.wanted.subject.as_ref().map(|it| &it.peer).filter(|it| !it.is_empty());
-        let query = if let Some(peer) = peer { query.imported(peer) } else { query };
-        let (backend, datacenter) = (&self.agent.context.backend, &self.wanted.datacenter);
-        let stale = || ReadOptions { consistency: Consistency::Stale, ..ReadOptions::default() };
-        for (min_index, needs_summary) in [(min_index, false), (0, true)] {
-            let (version, summary) =
-                (known.view.version(), needs_summary.then(|| known.view.summary()));
-            let held = HeldView { version, summary, bytes_max: usize::MAX, permissions: None };
-            let options =
-                ReadOptions { min_index, view: Some(held.into()), form: query.form(), ..stale() };
-            let read = operation::read(options, query.query().clone());
-            let (meta, body) = backend.send(datacenter, self.token.clone(), read).await?;
-            let Body::Rows(Rows::Delta(delta)) = body else {
-                let (meta, rows) = query.decoder().decode(Response::Read(meta, body))?;
-                return Ok((meta.index, Update::whole(&rows)));
-            };
-            if let Some(changes) = known.view.changes(*delta) {
-                return Ok((meta.index, Update::Delta(changes)));
-            }
-        }
-        let (meta, rows) =
-            backend.send(datacenter, self.token.clone(), query.with(stale())).await?;
-        Ok((meta.index, Update::whole(&rows)))
-    }
-
     /// Sends events until the agent cancels the stream.
     async fn follow(&mut self, responses: &mut Responses) -> Result<(), End> {
         let memory = self.account.open(Class::Stream);
@@ -271,7 +248,7 @@ impl Stream<'_> {
             |known: &Known| memory.resize(SUBSCRIPTION_BYTES + known.bytes()).map_err(exhausted);
         let mut known = Known::default();
         count(&known)?;
-        let (mut index, update) = self.read(&known, 0).await?;
+        let (mut index, update) = self.reader.next(&known.view, 0).await?;
         let all = known.apply(index, update)?;
         count(&known)?;
         if self.has_copy {
@@ -285,7 +262,7 @@ impl Stream<'_> {
         responses.send(&Event { index, ends_copy: true, ..Event::default() }, self.account)?;
         loop {
             let (next, update) = tokio::select! {
-                read = self.read(&known, index) => read?,
+                read = self.reader.next(&known.view, index) => read?,
                 () = responses.canceled() => return Ok(()),
             };
             let mut batches = events::batches(next, known.apply(next, update)?);

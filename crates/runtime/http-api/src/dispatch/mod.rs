@@ -3,26 +3,26 @@
 //! table.
 
 use std::convert::Infallible;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Instant;
 
 use axum::Router;
-use axum::body::Body;
+use axum::body::{Body, HttpBody as _};
 use axum::extract::Request;
 use axum::response::Response;
-use budget::meter::{self, Rejection};
+use backend::headers;
+use backend::pipeline::{AuditRecord, Entrance, Observation, Outcome, Work};
 use budget::{Account, Flow, RequestContext};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use http::header::{HOST, HeaderName, HeaderValue};
+use http::header::{CONNECTION, HOST, HeaderName, HeaderValue};
 use http::request::Parts;
-use http::{HeaderMap, Method, StatusCode, Version};
+use http::{Method, StatusCode, Version};
 use parking_lot::Mutex;
 use telemetry::Timer;
-use telemetry::traces::{Parent, Span};
 use tower::{Service as _, service_fn};
 
-use super::audit_log::Record;
 use super::authorize::Access;
 use super::escape::encode_path;
 use super::extract::{Call, Client};
@@ -38,7 +38,7 @@ use super::reply::{
 };
 use super::routes::{Endpoint, ROUTES, Route};
 use super::ui::Ui;
-use super::{HttpState, admission, authorize, budgets, gzip, parameters, request_log};
+use super::{HttpState, admission, audit_log, authorize, budgets, gzip, parameters, request_log};
 
 /// Handler of all requests of the HTTP API.
 pub struct Api(Router);
@@ -271,39 +271,37 @@ async fn serve_route(
         memory: admission::RequestMemory::default(),
         audited: Vec::new(),
     };
-    let record = match &state.audit {
-        Some(audit) => Some(Box::pin(Record::begin(audit, &call, head)).await),
-        None => None,
-    };
+    let describe = || (call.token(), audit_log::entry(&call, endpoint, head));
+    let audit = AuditRecord::begin(state.audit.as_ref(), &state.acl_resolver, describe).await;
     let started = Instant::now();
-    // The span contains neither the path nor the query string, because both may contain secrets.
-    let span = Span::of_request(traceparent(&head.headers), || {
-        format!("{} {}", head.method, pattern.path)
-    });
-    let metered = state.backend.admission().meter().count(
-        &admission::metered_flow(&call),
-        meter::Endpoint(endpoint.method.as_str(), pattern.path),
-        admission::is_blocking(&call, head),
-    );
-    let reply = span.run(answer(endpoint, &mut call, head)).await;
+    let work = admission::work(&call, endpoint, head);
+    let entrance = Entrance::Http(headers::traceparent(&head.headers));
+    let caller = admission::metered_flow(&call);
+    let observation = Observation::begin(state.backend.admission(), entrance, caller, &work, audit);
+    let cause = head.headers.get(const { HeaderName::from_static(model::history::CAUSE_HEADER) });
+    let cause = cause.and_then(|cause| RequestContext::text(cause.as_bytes()));
+    let context = RequestContext { source: call.source(), cause, ..RequestContext::default() };
+    let reply = observation.run(context, pin!(answer(endpoint, &work, &mut call, head))).await;
     series_of(endpoint, pattern.path).since(started);
     if let Some(name) = pattern.properties.counter {
         count(name, reply.is_ok());
     }
-    if let Err(failure) = &reply {
-        match failure.status() {
-            StatusCode::FORBIDDEN => metered.reject(Rejection::Denied),
-            StatusCode::TOO_MANY_REQUESTS => metered.reject(Rejection::Throttled),
-            _ => {}
+    let outcome = match &reply {
+        Ok(_) => Outcome::Served,
+        Err(failure) => {
+            request_log::failed(&call, head, failure);
+            Outcome::Failed
         }
-        request_log::failed(&call, head, failure);
+    };
+    let must_close = head.version < Version::HTTP_2
+        && !call.body.get_mut().is_end_stream()
+        && (reply.as_ref().is_err_and(Failure::is_closing) || !Box::pin(call.skip_body()).await);
+    let mut response = render(reply, render_options, &|| Some(call.account())).await;
+    if must_close {
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
-    let response = render(reply, render_options, &|| Some(call.account())).await;
-    trace(span, &head.method, pattern.path, response.status());
     request_log::finished(&call, head, response.status(), started);
-    if let Some(record) = record {
-        record.end(response.status(), &call.audited);
-    }
+    observation.end(outcome(response.status().as_u16()), &call.audited);
     response
 }
 
@@ -316,16 +314,13 @@ fn render_options<'a>(state: &'a HttpState, head: &Parts, query: &Query<'_>) -> 
 }
 
 /// Returns the response of the handler, or Consul's response during a migration.
-async fn answer(endpoint: &Endpoint, call: &mut Call<'_>, head: &Parts) -> HttpResult {
-    let watch = admission::admit(call, head).await?;
-    let cause = head.headers.get(const { HeaderName::from_static(model::history::CAUSE_HEADER) });
-    let cause = cause.and_then(|cause| RequestContext::text(cause.as_bytes()));
-    let context = RequestContext { source: call.source(), cause, ..RequestContext::default() };
-    let work = std::pin::pin!(handle_or_forward(endpoint, call, head));
+async fn answer(endpoint: &Endpoint, work: &Work, call: &mut Call<'_>, head: &Parts) -> HttpResult {
+    let watch = admission::admit(call, work, head).await?;
+    let handled = pin!(handle_or_forward(endpoint, call, head));
     tokio::select! {
         biased;
-        reply = context.scope(work) => reply,
-        failure = admission::shed(watch.as_ref()) => Err(failure),
+        reply = handled => reply,
+        failure = admission::shed(watch.as_ref(), work) => Err(failure),
     }
 }
 
@@ -356,25 +351,6 @@ async fn permitted(state: &HttpState, endpoint: &Endpoint, call: &mut Call<'_>) 
         return Box::pin(call.account().run_expensive((endpoint.handler)(call))).await;
     }
     (endpoint.handler)(call).await
-}
-
-/// Returns the trace context of the caller.
-fn traceparent(headers: &HeaderMap) -> Option<Parent> {
-    headers
-        .get(const { HeaderName::from_static("traceparent") })
-        .and_then(|value| value.to_str().ok())
-        .and_then(Parent::parse)
-}
-
-/// Ends the span of a request.
-fn trace(mut span: Span, method: &Method, route: &'static str, status: StatusCode) {
-    span.note("http.request.method", || method.to_string());
-    span.note("http.route", || route);
-    span.note("http.response.status_code", || i64::from(status.as_u16()));
-    // According to the OpenTelemetry conventions, client errors are not failures of the server.
-    let result = if status.is_server_error() { Err(status) } else { Ok(()) };
-    // The response already contains the status.
-    let _ = span.end_with(result);
 }
 
 /// Counts a request with the metric names of Consul.

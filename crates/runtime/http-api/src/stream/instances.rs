@@ -1,83 +1,22 @@
 //! Streams of instances.
-//!
-//! A stream reads like a view (see [`server::views`]), but keeps only the names and hashes of its
-//! rows. So a change costs the same for any number of instances, on a client agent and on a server.
-//! If a server sends the whole result instead, the stream compares all rows.
 
-use budget::SizeLimits;
+use backend::instances::{InstanceReader, Update};
 use bytes::Bytes;
 use serde_json::json;
-use server::operation::{self, Instances, TypedQuery};
-use server::request::views::HeldView;
-use server::request::{Body, Consistency, ReadMeta, ReadOptions, Response, Rows};
-use server::views::has_deltas;
+use server::operation::{Instances, TypedQuery};
 
-use super::known::{KnownInstances, Update};
+use super::known::KnownInstances;
 use super::{End, Frames, NOTHING_NEW, StreamSource, within_limit};
 use crate::limits::{STREAM_DELTA_PAUSE_MAX, STREAM_PAUSE_PER_ROW, STREAM_REPORTED_ROWS};
 
-/// Reader of the result of a health query.
-struct Reader {
-    source: StreamSource,
-    query: TypedQuery<Instances>,
-    /// The log has reported that the stream gets whole results, and no delta has followed.
-    has_fallen_back: bool,
-}
-
-impl Reader {
-    fn has_deltas(&self) -> bool {
-        let options = ReadOptions { form: self.query.form(), ..self.source.options(0) };
-        has_deltas(&options, self.query.query())
-    }
-
-    async fn read(&self, options: ReadOptions, held: HeldView) -> Result<(ReadMeta, Body), End> {
-        // Only one row is decoded at a time.
-        let view = self.has_deltas().then(|| Box::new(HeldView { bytes_max: usize::MAX, ..held }));
-        let options = ReadOptions { view, form: self.query.form(), ..options };
-        let read = operation::read(options, self.query.query().clone());
-        let StreamSource { backend, datacenter, token, .. } = &self.source;
-        Ok(backend.send(datacenter, token.clone(), read).await?)
-    }
-
-    /// Waits for an index above `min_index`, and returns the index and the update.
-    async fn next(&self, known: &KnownInstances, min_index: u64) -> Result<(u64, Update), End> {
-        let row_bytes_max = SizeLimits::get().decoded_reply_bytes_max / 2;
-        for (min_index, needs_summary) in [(min_index, false), (0, true)] {
-            let summary = needs_summary.then(|| known.view.summary());
-            let held = HeldView { version: known.view.version(), summary, ..HeldView::default() };
-            let (meta, body) = self.read(self.source.options(min_index), held).await?;
-            let Body::Rows(Rows::Delta(delta)) = body else {
-                let (meta, rows) = self.query.decoder().decode(Response::Read(meta, body))?;
-                return Ok((meta.index, Update::Whole(rows)));
-            };
-            if delta.changes.iter().flat_map(|(_, row)| row).any(|it| it.size > row_bytes_max) {
-                break;
-            }
-            let version = delta.version;
-            if let Some(changes) = known.view.changes(*delta) {
-                return Ok((meta.index, Update::Delta(changes, version)));
-            }
-        }
-        let (meta, rows) = self.source.read(self.query.clone(), 0).await?;
-        Ok((meta.index, Update::Whole(rows)))
-    }
-
-    /// Returns whether a result below an index that this stream has seen came from a server that is
-    /// behind, which is assumed unless the leader is below that index too.
-    async fn is_behind(&self, seen: u64) -> bool {
-        let leader = ReadOptions { consistency: Consistency::Default, ..self.source.options(0) };
-        self.source.consistency == Consistency::Stale
-            && !self.read(leader, HeldView::default()).await.is_ok_and(|it| it.0.index < seen)
-    }
-
-    /// Logs the first of a series of large results that could have been deltas.
-    fn report(&mut self, update: &Update) {
-        let rows = update.total();
-        let is_fallback =
-            matches!(update, Update::Whole(_)) && rows >= STREAM_REPORTED_ROWS && self.has_deltas();
-        if !std::mem::replace(&mut self.has_fallen_back, is_fallback) && is_fallback {
-            tracing::warn!(target: "agent::http", rows, "a result does not fit into a view, so a stream reads all of it after each change; add memory to the servers");
-        }
+/// Logs the first of a series of large results that could have been deltas. `has_fallen_back` is
+/// true during such a series.
+fn report(reader: &InstanceReader, update: &Update, has_fallen_back: &mut bool) {
+    let rows = update.total();
+    let is_fallback =
+        matches!(update, Update::Whole(_)) && rows >= STREAM_REPORTED_ROWS && reader.has_deltas();
+    if !std::mem::replace(has_fallen_back, is_fallback) && is_fallback {
+        tracing::warn!(target: "agent::http", rows, "a result does not fit into a view, so a stream reads all of it after each change; add memory to the servers");
     }
 }
 
@@ -88,7 +27,10 @@ pub(super) async fn watch(
     query: TypedQuery<Instances>,
     resume: u64,
 ) -> Result<(), End> {
-    let mut reader = Reader { source, query, has_fallen_back: false };
+    let options = source.options(0);
+    let StreamSource { backend, datacenter, token, .. } = source;
+    let reader = InstanceReader { backend, datacenter, token, options, query };
+    let mut has_fallen_back = false;
     let mut known = KnownInstances::default();
     let memory = frames.take(0)?;
     let mut index = 0;
@@ -99,9 +41,9 @@ pub(super) async fn watch(
     let mut awaited = None;
     loop {
         let (permit, bytes_max) = awaited.take().unzip();
-        let (found, update) = Box::pin(reader.next(&known, index)).await?;
+        let (found, update) = Box::pin(reader.next(&known.view, index)).await?;
         within_limit(update.total())?;
-        reader.report(&update);
+        report(&reader, &update, &mut has_fallen_back);
         // The rows must be gone before any wait, because the permit may only cover a part of them.
         if (found == index && update.changes().is_empty()) || (found < seen && !is_replaced) {
             drop((update, permit));

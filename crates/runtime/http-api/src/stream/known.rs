@@ -5,12 +5,11 @@ use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::{Arc, Weak};
 
+use backend::instances::Update;
 use bytes::Bytes;
 use model::{CheckServiceNode, HealthCheck, Node, NodeService};
 use serde_json::json;
-use server::operation::Instances;
 use server::request::RequestError;
-use server::request::views::{RowChange, Version};
 use server::views::{VersionedRows, decode_instance};
 
 use super::{End, Frames, RowPermit, frame};
@@ -31,47 +30,22 @@ fn bytes_of((service, node, id): &InstanceName) -> usize {
     STREAM_ROW_BYTES + 2 * (service.len() + node.len() + id.len())
 }
 
-/// Result of a read.
-pub(super) enum Update {
-    /// All instances.
-    Whole(Instances),
-    /// Differences from [`KnownInstances::view`], and the version that they yield.
-    Delta(Vec<RowChange>, Version),
+/// Returns the number of rows and removals in an update.
+fn len_of(update: &Update) -> usize {
+    match update {
+        Update::Whole(rows) => rows.len(),
+        Update::Delta(changes, _) => changes.len(),
+    }
 }
 
-impl Update {
-    /// Returns the number of instances in the complete result.
-    pub fn total(&self) -> usize {
-        match self {
-            Self::Whole(rows) => rows.len(),
-            Self::Delta(_, version) => version.rows,
+/// Returns the row of an update at a position; `None` for a removal.
+fn row_of(update: &Update, at: usize) -> Result<Option<Cow<'_, CheckServiceNode>>, RequestError> {
+    Ok(match update {
+        Update::Whole(rows) => Some(Cow::Borrowed(&rows[at])),
+        Update::Delta(changes, _) => {
+            changes[at].1.as_ref().map(decode_instance).transpose()?.map(Cow::Owned)
         }
-    }
-
-    /// Returns the changes of a delta; none for a whole result.
-    pub fn changes(&self) -> &[RowChange] {
-        match self {
-            Self::Whole(_) => &[],
-            Self::Delta(changes, _) => changes,
-        }
-    }
-
-    fn len(&self) -> usize {
-        match self {
-            Self::Whole(rows) => rows.len(),
-            Self::Delta(changes, _) => changes.len(),
-        }
-    }
-
-    /// Returns the row at a position; `None` for a removal.
-    fn row(&self, at: usize) -> Result<Option<Cow<'_, CheckServiceNode>>, RequestError> {
-        Ok(match self {
-            Self::Whole(rows) => Some(Cow::Borrowed(&rows[at])),
-            Self::Delta(changes, _) => {
-                changes[at].1.as_ref().map(decode_instance).transpose()?.map(Cow::Owned)
-            }
-        })
-    }
+    })
 }
 
 /// Means to recognize an unchanged row.
@@ -154,8 +128,8 @@ impl KnownInstances {
 
     /// Records that the client already has the first result.
     pub fn assume(&mut self, update: &Update) -> Result<(), RequestError> {
-        for at in 0..update.len() {
-            if let Some(row) = update.row(at)? {
+        for at in 0..len_of(update) {
+            if let Some(row) = row_of(update, at)? {
                 let fingerprint = Fingerprint::of(&row, &frame("put", None, &*row));
                 self.insert(Arc::new(name_of(&row)), fingerprint);
             }
@@ -183,9 +157,9 @@ impl KnownInstances {
     pub fn compare(&mut self, update: &Update, bytes_max: usize) -> Result<Batch, RequestError> {
         let mut replaced = self.mark_replaced(update);
         let mut batch = Batch::default();
-        for at in (0..update.len()).cycle().skip(self.start).take(update.len()) {
+        for at in (0..len_of(update)).cycle().skip(self.start).take(len_of(update)) {
             let before = batch.bytes;
-            let name = update.row(at)?.map(|row| self.compare_row(&row, &mut batch));
+            let name = row_of(update, at)?.map(|row| self.compare_row(&row, &mut batch));
             if batch.bytes > bytes_max.max(before) && before > 0 {
                 batch.changed.pop();
                 return Ok(Batch { bytes: before, rest: Some(at), ..batch });

@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use backend::pipeline::busy;
 use backend::tokens::now;
 use budget::{Account, Class, Overloaded, Reservation};
 use model::Token;
@@ -32,7 +33,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::metrics::{Counted, SUBSCRIBED_VIEWS, SUBSCRIPTIONS};
 use crate::reads::VIEWS_THROTTLE;
-use crate::server::{Server, busy};
+use crate::server::Server;
 use topics::{Interest, Topics};
 
 /// Memory of an empty subscription and its task, in bytes.

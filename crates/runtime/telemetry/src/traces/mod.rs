@@ -69,6 +69,7 @@ pub fn current() -> Option<TraceContext> {
 
 /// Active span, which ends when it is dropped. The overhead is negligible if it is not recorded.
 #[must_use]
+#[derive(Default)]
 pub struct Span(Option<Box<SpanData>>);
 
 impl Span {

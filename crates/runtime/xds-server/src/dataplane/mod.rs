@@ -1,7 +1,8 @@
 //! The methods that Consul Dataplane and consul-k8s call beside the discovery stream.
 //!
 //! Each one only translates into requests for the [`Backend`](backend::Backend), with the token of
-//! its caller. This file has what they share: authentication, memory, metrics and the audit log.
+//! its caller. This file checks that token, and takes the call through the
+//! [`pipeline`](backend::pipeline).
 //! The agent's default token never applies, because these callers are not on its machine.
 
 mod balance;
@@ -17,22 +18,22 @@ mod watch;
 use std::sync::Arc;
 use std::time::Instant;
 
-use budget::meter::{Endpoint, Rejection};
-use budget::{Class, RequestContext};
+use backend::headers;
+use backend::pipeline::{
+    Admission, AuditEntry, AuditRecord, Decoding, Entrance, Lifetime, Observation, Outcome, Work,
+};
+use budget::RequestContext;
+use budget::limits::REQUEST_OVERHEAD_BYTES;
+use budget::meter::Endpoint;
 use bytes::Bytes;
 use h2::RecvStream;
 use h2::server::SendResponse;
-use http::header::USER_AGENT;
-use http::request::Parts;
 use http::{HeaderMap, Request};
 use telemetry::Timer;
-use telemetry::audit::{AuditedRequest, Stage};
 use tonic::{Code, Status};
-use uuid::Uuid;
 use xds::dataplane::Method;
 
 use crate::connection::Connection;
-use crate::grpc::exhausted;
 use call::Call;
 pub(crate) use limits::MOVE_TIME;
 pub use server_list::{RunningServer, ServerList};
@@ -58,59 +59,69 @@ pub(crate) fn serve(
     async move {
         let started = Instant::now();
         let shared = Arc::clone(&call.shared);
-        let admitted = Box::pin(admit(method, &mut call, &head)).await;
-        let record = Record::of(&call, method, head);
-        let note = |call: &Call, stage| record.iter().for_each(|it| it.note(call, &stage));
-        note(&call, Stage::Start);
-        let (endpoint, is_watch) =
-            (Endpoint("gRPC", method.path()), method == Method::WatchServers);
-        let metered =
-            shared.backend.admission().meter().count(call.account.flow(), endpoint, is_watch);
+        let lifetime =
+            if method == Method::WatchServers { Lifetime::Stream } else { Lifetime::Brief };
+        let work = Work::new(Endpoint("gRPC", method.path()), lifetime);
+        let describe = || {
+            let (path, client) = (method.path().to_owned(), Some(call.connection.address()));
+            let user_agent = headers::user_agent(&head.headers);
+            let entry =
+                AuditEntry { method: "POST", path, verified_path: None, client, user_agent };
+            (call.token.clone(), entry)
+        };
+        let audit = AuditRecord::begin(shared.audit.as_ref(), &shared.acl_resolver, describe).await;
+        let admitted = Box::pin(admit(method, &work, &mut call, &head.headers)).await;
+        let entrance = Entrance::Grpc(headers::traceparent(&head.headers));
+        // A stream must not keep the head.
+        drop(head);
+        let (controller, caller) = (shared.backend.admission(), call.account.flow().clone());
+        let mut observation = Observation::begin(controller, entrance, caller, &work, audit);
         let context =
             RequestContext { source: call.connection.source(), ..RequestContext::default() };
         let ended = match admitted {
-            Ok(()) => context.scope(handle(method, &mut call)).await,
+            Ok(()) => observation.run(context, std::pin::pin!(handle(method, &mut call))).await,
             Err(status) if method == Method::Features => {
                 Box::pin(watch::features_if_deleted(&mut call, status)).await
             }
             Err(status) => Err(status),
         };
         let status = ended.err().unwrap_or_else(|| Status::ok(""));
-        match status.code() {
-            Code::Unauthenticated | Code::PermissionDenied => metered.reject(Rejection::Denied),
-            // The end of a watch only moves its client, as after the restart of another server.
-            Code::ResourceExhausted if !is_watch => metered.reject(Rejection::Throttled),
-            _ => {}
-        }
         timer(method).inspect(|timer| timer.since(started));
-        if status.code() != Code::Ok {
-            // The message can quote the request.
-            tracing::info!(
-                target: "agent::grpc", ?method, caller = call.account.flow().to_string(),
-                code = ?status.code(), "a call failed"
-            );
+        if method == Method::Logout {
+            observation.set_accessor(&call.accessor);
         }
-        note(&call, Stage::Complete(http_status(status.code())));
+        let outcome = match status.code() {
+            Code::Ok => Outcome::Served(200),
+            // The end of a watch only moves its client, as after the restart of another server.
+            Code::ResourceExhausted if lifetime == Lifetime::Stream => Outcome::Served(429),
+            code => Outcome::Failed(http_status(code)),
+        };
+        observation.end(outcome, &[]);
         call.end(status);
     }
 }
 
 /// Checks the token and the metadata of a call, and reserves its memory.
-async fn admit(method: Method, call: &mut Call, head: &Parts) -> Result<(), Status> {
+async fn admit(
+    method: Method,
+    work: &Work,
+    call: &mut Call,
+    headers: &HeaderMap,
+) -> Result<(), Status> {
     // The requests of these two methods contain their credentials.
     if !matches!(method, Method::Login | Method::Logout) {
         call.identify().await?;
         call.connection.authenticate(&call.account)?;
     }
     for name in ["x-consul-namespace", "x-consul-partition"] {
-        let values = head.headers.get_all(name).into_iter();
+        let values = headers.get_all(name).into_iter();
         call::check_tenancy(values.map(|value| value.to_str().unwrap_or(name)))?;
     }
-    let (class, bytes) = match method {
-        Method::WatchServers => (Class::Stream, limits::WATCH_BYTES),
-        _ => (Class::Request, budget::limits::REQUEST_OVERHEAD_BYTES),
-    };
-    call.memory = call.account.reserve(class, bytes).await.map_err(exhausted)?;
+    let is_watch = method == Method::WatchServers;
+    let bytes =
+        if is_watch { limits::WATCH_BYTES.saturating_sub(REQUEST_OVERHEAD_BYTES) } else { 0 };
+    let admission = Admission::new(&call.account, work, Decoding::unneeded(bytes)).await;
+    call.memory = admission.map_err(call::status)?.memory;
     Ok(())
 }
 
@@ -144,38 +155,7 @@ fn timer(method: Method) -> Option<&'static Timer> {
     }
 }
 
-/// Call in the audit log.
-struct Record {
-    id: Uuid,
-    method: Method,
-    user_agent: String,
-}
-
-impl Record {
-    /// Returns `None` without an audit log. It consumes the head, which a stream must not keep.
-    fn of(call: &Call, method: Method, head: Parts) -> Option<Self> {
-        let Parts { headers, .. } = head;
-        call.shared.audit.as_ref()?;
-        let user_agent = headers.get(USER_AGENT).and_then(|value| value.to_str().ok());
-        let user_agent = user_agent.unwrap_or_default().to_owned();
-        Some(Self { id: Uuid::new_v4(), method, user_agent })
-    }
-
-    fn note(&self, call: &Call, stage: &Stage) {
-        let request = AuditedRequest {
-            id: self.id,
-            method: "POST",
-            path: self.method.path(),
-            client: Some(call.connection.address()),
-            user_agent: &self.user_agent,
-            accessor: &call.accessor,
-            objects: &[],
-        };
-        call.shared.audit.iter().for_each(|audit| audit.note(&request, stage));
-    }
-}
-
-/// Returns the HTTP status that corresponds to a result, for the audit log.
+/// Returns the HTTP status that corresponds to a result.
 fn http_status(code: Code) -> u16 {
     match code {
         Code::Ok => 200,
