@@ -158,7 +158,10 @@ async fn follow(
         page = loop {
             match client.history(&query, &options).await {
                 Ok(response) => break response.rows,
-                Err(error) if matches!(error.status(), Some(400..=404)) => {
+                Err(
+                    error @ (client::Error::Status { status: 400..=404, .. }
+                    | client::Error::NeedsConcord { .. }),
+                ) => {
                     return Err(error).context("Error reading the history");
                 }
                 Err(error) => eprintln!("Error reading the history, will retry: {error}"),

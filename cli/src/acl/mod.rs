@@ -154,15 +154,7 @@ async fn delete(
 
 /// Prints the effects of a write, or without a body the effects of a deletion.
 async fn dry_run(client: &Client, parsed: &Parsed, below: &[&str], body: Option<&Json>) -> Outcome {
-    // Consul ignores `?dry-run` and makes the change. It lacks this endpoint too.
-    let pairs = [("resource", "operator"), ("access", "read")];
-    let options = query_options(parsed);
-    let probe = client.acl_read::<Json>(&["explain"], &pairs, &options).await;
-    if matches!(probe, Err(Error::Status { status: 404, .. })) {
-        bail!("this agent does not support -dry-run; use an agent of Concord");
-    }
-    probe?;
-    let effect = client.acl_dry_run(below, body, &options.datacenter).await?;
+    let effect = client.acl_dry_run(below, body, &query_options(parsed).datacenter).await?;
     Ok(report(parsed, &effect, || show::effect(&effect)))
 }
 

@@ -56,8 +56,7 @@ async fn is_denied_without_token(
     // Rules for longer names can still hide keys.
     let pairs = [("resource", "key_prefix"), ("access", "read"), ("name", &*name)];
     match client.acl_read::<AclExplanation>(&["explain"], &pairs, options).await {
-        // Consul lacks this endpoint.
-        Err(error) if error.status() == Some(404) => Ok(false),
+        Err(client::Error::NeedsConcord { .. }) => Ok(false),
         found => Ok(!found.context("Error checking the permissions; pass a token")?.allowed),
     }
 }

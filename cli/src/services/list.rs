@@ -1,6 +1,6 @@
 //! `consul services list`.
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail};
 use client::QueryOptions;
 use model::CheckServiceNode;
 
@@ -48,10 +48,13 @@ fn run(parsed: &Parsed) -> Outcome {
     let tags = Vec::from_iter(parsed.values(TAG).map(|tag| ("tag", tag)));
     with_advice(parsed, async |client| {
         let failed = "Error listing instances";
-        let found = client.read(path, name, &tags, &options).await.context(failed)?;
-        let rows = found.rows.context(
-            "This agent cannot list all instances. Name a service from `consul catalog services`.",
-        )?;
+        let found = match client.read(path, name, &tags, &options).await {
+            Err(error @ client::Error::NeedsConcord { .. }) => {
+                bail!("{failed}: {error}, or name a service from `consul catalog services`")
+            }
+            found => found.context(failed)?,
+        };
+        let rows = found.rows.context(failed)?;
         let mut instances: Vec<CheckServiceNode> =
             model::protection::decode(&rows).context(failed)?;
         if let Some(node) = parsed.text(NODE) {

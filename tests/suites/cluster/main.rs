@@ -1,5 +1,6 @@
 //! Tests of clusters with real processes: common uses and failures.
 
+mod additions;
 mod admission;
 mod agentless;
 mod auto_config;

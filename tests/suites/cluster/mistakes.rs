@@ -112,7 +112,7 @@ fn a_dry_run_changes_nothing_in_consul() {
             .expect("it runs");
         assert_eq!(theirs.get_json("/v1/acl/policies"), before);
         let error = String::from_utf8_lossy(&output.stderr);
-        assert!(error.contains("does not support -dry-run"), "{error}");
+        assert!(error.contains("does not support the parameter ?dry-run"), "{error}");
     }
 }
 

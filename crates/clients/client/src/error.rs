@@ -4,6 +4,8 @@ use std::io;
 
 use model::ErrorReason;
 
+use crate::additions::Addition;
+
 /// Reason why the address of the agent cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
@@ -27,7 +29,8 @@ pub enum AddressError {
 }
 
 /// Error of an API request. [`Error::Status`] and [`Error::Decode`] are based on a response of the
-/// agent. After any other error a write may have been applied, except if the connection failed.
+/// agent. After [`Error::Connect`] and [`Error::NeedsConcord`], the request was not sent. After any
+/// other error a write may have been applied.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The connection failed; the request was not sent.
@@ -41,6 +44,16 @@ pub enum Error {
         cause: String,
         /// Defect because of which this client did not accept the certificate of the agent.
         invalid_certificate: Option<Box<str>>,
+    },
+    /// The request has a part that Consul lacks; the request was not sent.
+    #[error(
+        "the agent at {address} runs Consul, which does not support {addition}; use an agent of Concord"
+    )]
+    NeedsConcord {
+        /// Address of the agent.
+        address: String,
+        /// Part of the request.
+        addition: Addition,
     },
     /// The connection was closed before the response was complete.
     #[error("{verb} \"{url}\": {cause}")]

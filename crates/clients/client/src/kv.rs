@@ -191,14 +191,9 @@ impl Client {
         time: Timestamp,
         options: &QueryOptions,
     ) -> Result<Vec<KvEntry>, Error> {
-        let at = |time: &str| target(prefix).key("recurse").key("times").pair("at-time", time);
-        // Consul ignores the parameter, and would pass off the current keys as the earlier ones.
-        if let 200 | 404 = self.get(at("never"), options).await?.status {
-            let cause = "the agent has no key history".to_owned();
-            return Err(Error::Decode { url: target(prefix).text(), cause });
-        }
+        let to = target(prefix).key("recurse").key("times").pair("at-time", &time.to_rfc3339());
         let name = |row: &KvEntry| row.key.to_text().into_owned();
-        Ok(self.scan(at(&time.to_rfc3339()), options, name).await?.rows)
+        Ok(self.scan(to, options, name).await?.rows)
     }
 
     /// Like [`Self::kv_keys`], but reads pages if the keys do not fit into one response.

@@ -1,11 +1,12 @@
 //! HTTP client for Concord's API, used by the command line, the operator and the tests. It is
-//! compatible with Consul.
+//! compatible with Consul, and refuses to send it the [`additions`] of Concord.
 //!
 //! Start reading at [`Client`]. The crate is intentionally small: HTTP/1.1 over TCP with persistent
 //! connections, typed methods for the requests these users need, and the error messages of Consul's
 //! own client.
 
 mod acl;
+pub mod additions;
 mod agent;
 pub mod aws_endpoint;
 pub mod aws_role;

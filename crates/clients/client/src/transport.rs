@@ -1,5 +1,6 @@
 //! Connections and single requests. Idle connections are reused.
 
+use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +16,7 @@ use parking_lot::Mutex;
 use rustls::ClientConfig;
 use serde::de::DeserializeOwned;
 
+use crate::additions::{self, Addition, IDENTIFYING_PATH};
 use crate::dial::{DialError, Wire, dial_http, dial_unix, start_tls};
 use crate::error::{AddressError, Error, connection_error_text};
 use crate::fence::Fence;
@@ -146,6 +148,14 @@ impl Connector {
     }
 }
 
+/// Open connection.
+struct Connection {
+    sender: SendRequest<RequestBody>,
+    /// True if an agent of Concord has identified itself. That holds for this connection only,
+    /// because a migration replaces the agent at an address, and a load balancer can have both.
+    is_concord: bool,
+}
+
 /// Client for one agent. Clones share their connections.
 #[derive(Clone)]
 pub struct Client {
@@ -159,6 +169,7 @@ pub struct Client {
     pub(crate) response_bytes_max: usize,
     proxies: Option<&'static Proxies>,
     fence: Option<Fence>,
+    refuses_additions: bool,
 }
 
 struct Shared {
@@ -167,7 +178,7 @@ struct Shared {
     /// Path prefix of the API, without a trailing slash.
     prefix: String,
     way: Connector,
-    idle: Mutex<Vec<SendRequest<RequestBody>>>,
+    idle: Mutex<Vec<Connection>>,
 }
 
 impl Shared {
@@ -243,6 +254,7 @@ impl Client {
             response_bytes_max: BODY_SIZE_MAX,
             proxies: None,
             fence: None,
+            refuses_additions: true,
         })
     }
 
@@ -256,6 +268,13 @@ impl Client {
     #[must_use]
     pub fn with_fence(self, fence: Fence) -> Self {
         Self { fence: Some(fence), ..self }
+    }
+
+    /// Also sends the [`additions`] of Concord to Consul, for a caller that passes on the requests
+    /// of others and needs Consul's own responses.
+    #[must_use]
+    pub fn with_unchecked_additions(self) -> Self {
+        Self { refuses_additions: false, ..self }
     }
 
     /// Sends a token with every request, unless it is empty.
@@ -377,7 +396,7 @@ impl Client {
         let token = self.token.as_ref().map(|token| (token, token.current()));
         // The buffers of the system hide the progress of an upload.
         let upload = progress::transfer_time(body.len());
-        let run = std::pin::pin!(async { call.start(whole(body)).await?.collect().await });
+        let run = std::pin::pin!(async { call.start(body).await?.collect().await });
         let outcome = if self.is_timeout_fixed {
             tokio::time::timeout(limit, run).await
         } else {
@@ -411,10 +430,10 @@ impl Client {
         path: &'a str,
         body: Bytes,
     ) -> Result<Receiving<'a>, Error> {
-        Call { client: self, method, path }.start(whole(body)).await
+        Call { client: self, method, path }.start(body).await
     }
 
-    /// Like [`Self::start`], on a new connection.
+    /// Like [`Self::start`], on a new connection. The body is not searched for additions.
     pub(crate) async fn open<'a>(
         &'a self,
         method: Method,
@@ -423,19 +442,25 @@ impl Client {
     ) -> Result<Receiving<'a>, Error> {
         let call = Call { client: self, method, path };
         let request = call.request(body)?;
-        call.start_on_new_connection(request).await
+        call.start_on_new_connection(request, call.addition(&[])).await
     }
 
-    fn take_idle(&self) -> Option<SendRequest<RequestBody>> {
+    fn take_idle(&self, needs_concord: bool) -> Option<Connection> {
         let mut idle = self.shared.idle.lock();
-        idle.retain(|connection| !connection.is_closed());
-        let ready = idle.iter().position(SendRequest::is_ready)?;
+        idle.retain(|connection| !connection.sender.is_closed());
+        let fits = |it: &Connection| it.sender.is_ready() && (it.is_concord || !needs_concord);
+        let ready = idle.iter().position(fits)?;
         Some(idle.swap_remove(ready))
     }
 
-    fn return_to_pool(&self, connection: SendRequest<RequestBody>) {
+    fn return_to_pool(&self, connection: Connection) {
         let mut idle = self.shared.idle.lock();
-        if !connection.is_closed() && idle.len() < IDLE_MAX {
+        // A pool full of unidentified connections would make each addition open a new one.
+        if connection.is_concord && idle.len() >= IDLE_MAX {
+            let other = idle.iter().position(|it| !it.is_concord).unwrap_or_default();
+            idle.swap_remove(other);
+        }
+        if !connection.sender.is_closed() && idle.len() < IDLE_MAX {
             idle.push(connection);
         }
     }
@@ -464,7 +489,7 @@ pub struct Receiving<'a> {
     /// Status and headers.
     pub head: Reply,
     call: Call<'a>,
-    connection: Option<SendRequest<RequestBody>>,
+    connection: Option<Connection>,
     body: Incoming,
 }
 
@@ -536,13 +561,18 @@ impl<'a> Call<'a> {
         Error::Broken { verb: self.method.verb(), url: self.url(), cause: cause.to_string() }
     }
 
-    async fn start(self, body: RequestBody) -> Result<Receiving<'a>, Error> {
-        let mut request = self.request(body)?;
+    fn addition(&self, body: &[u8]) -> Option<Addition> {
+        self.client.refuses_additions.then(|| additions::find(self.method, self.path, body))?
+    }
+
+    async fn start(self, body: Bytes) -> Result<Receiving<'a>, Error> {
+        let addition = self.addition(&body);
+        let mut request = self.request(whole(body))?;
         self.pass_fence().await;
         // The agent may have closed an idle connection. In this case the request was not sent, and
         // a new connection is opened.
-        if let Some(mut connection) = self.client.take_idle() {
-            match connection.try_send_request(request).await {
+        if let Some(mut connection) = self.client.take_idle(addition.is_some()) {
+            match connection.sender.try_send_request(request).await {
                 Ok(response) => return Ok(self.receiving(connection, response)),
                 Err(mut error) => match error.take_message() {
                     Some(unsent) => request = unsent,
@@ -550,21 +580,61 @@ impl<'a> Call<'a> {
                 },
             }
         }
-        self.start_on_new_connection(request).await
+        self.start_on_new_connection(request, addition).await
     }
 
     async fn start_on_new_connection(
         self,
         request: http::Request<RequestBody>,
+        addition: Option<Addition>,
     ) -> Result<Receiving<'a>, Error> {
         let mut connection = self.connect().await?;
+        if let Some(addition) = addition {
+            connection = match Box::pin(self.identify(connection, addition)).await? {
+                ControlFlow::Continue(connection) => connection,
+                ControlFlow::Break(refusal) => return Ok(refusal),
+            };
+        }
         // The lease can have ended during the handshake.
         self.pass_fence().await;
-        let response = connection
-            .send_request(request)
-            .await
-            .map_err(|error| self.broken(&connection_error_text(&error)))?;
+        self.exchange(connection, request).await
+    }
+
+    async fn exchange(
+        self,
+        mut connection: Connection,
+        request: http::Request<RequestBody>,
+    ) -> Result<Receiving<'a>, Error> {
+        let response = connection.sender.send_request(request).await;
+        let response = response.map_err(|error| self.broken(&connection_error_text(&error)))?;
         Ok(self.receiving(connection, response))
+    }
+
+    /// Returns a connection to an agent of Concord. An error that does not identify the agent, such
+    /// as status 502 from a proxy, is returned as the response to the request.
+    async fn identify(
+        self,
+        connection: Connection,
+        addition: Addition,
+    ) -> Result<ControlFlow<Receiving<'a>, Connection>, Error> {
+        let question = Call { method: Method::Get, path: IDENTIFYING_PATH, ..self };
+        let mut answer = self.exchange(connection, question.request(whole(Bytes::new()))?).await?;
+        if !answer.head.headers.contains_key(model::ERROR_REASON_HEADER) {
+            if answer.head.status >= 300 && answer.head.status != 404 {
+                return Ok(ControlFlow::Break(answer));
+            }
+            let address = self.client.shared.authority.clone();
+            return Err(Error::NeedsConcord { address, addition });
+        }
+        let connection = answer.connection.take();
+        answer.collect().await?;
+        if let Some(Connection { mut sender, .. }) = connection
+            && sender.ready().await.is_ok()
+        {
+            return Ok(ControlFlow::Continue(Connection { sender, is_concord: true }));
+        }
+        // Some proxies close the connection after each response.
+        Ok(ControlFlow::Continue(self.connect().await?))
     }
 
     async fn pass_fence(self) {
@@ -606,7 +676,7 @@ impl<'a> Call<'a> {
         }
     }
 
-    async fn connect(&self) -> Result<SendRequest<RequestBody>, Error> {
+    async fn connect(&self) -> Result<Connection, Error> {
         let wire = self.wire().await.map_err(|cause| Error::Connect {
             verb: self.method.verb(),
             url: self.url(),
@@ -616,7 +686,7 @@ impl<'a> Call<'a> {
         let connected = crate::http1::handshake(wire, &Builder::new()).await;
         let (sender, _task) =
             connected.map_err(|error| self.broken(&connection_error_text(&error)))?;
-        Ok(sender)
+        Ok(Connection { sender, is_concord: false })
     }
 
     async fn wire(&self) -> Result<Box<dyn Wire>, DialError> {
@@ -639,7 +709,7 @@ impl<'a> Call<'a> {
 
     fn receiving(
         self,
-        connection: SendRequest<RequestBody>,
+        connection: Connection,
         response: http::Response<Incoming>,
     ) -> Receiving<'a> {
         let (head, body) = response.into_parts();

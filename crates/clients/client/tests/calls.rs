@@ -109,6 +109,62 @@ async fn writes_say_what_they_are() {
     assert!(seen[1].starts_with("DELETE /v1/kv/k/?recurse&dc=dc2 "), "{}", seen[1]);
 }
 
+/// Returns the methods and targets of the received requests.
+fn targets(seen: &Seen) -> Vec<String> {
+    let target = |request: &String| request.split(" HTTP/").next().unwrap().to_owned();
+    seen.lock().unwrap().iter().map(target).collect()
+}
+
+const QUESTION: &str = "GET /v1/agent/service-owner";
+const CONCORD: &str = "405 Method Not Allowed\r\nX-Concord-Error-Reason: other";
+const EXPIRING: &str = "PUT /v1/kv/k?ttl=10s";
+
+async fn put_with_ttl(client: &Client) -> Result<bool, Error> {
+    let options = PutOptions { ttl: "10s".to_owned(), ..PutOptions::default() };
+    client.kv_put(&Key::from("k"), "", &options).await
+}
+
+#[tokio::test]
+async fn an_addition_only_goes_to_an_agent_that_is_known_to_be_concord() {
+    for (answer, expected) in [
+        (reply("404 Not Found", ""), "runs Consul, which does not support the parameter ?ttl"),
+        (reply("200 OK", "true"), "runs Consul"),
+        (reply("502 Bad Gateway", "no backend"), "502 (no backend)"),
+        (None, "Put \"http"),
+    ] {
+        let (client, seen) = serve(vec![answer]).await;
+        let error = put_with_ttl(&client).await.unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+        assert_eq!(targets(&seen), [QUESTION]);
+    }
+}
+
+#[tokio::test]
+async fn an_agent_is_identified_once_for_each_connection() {
+    let done = || reply("200 OK", "true");
+    let last = reply("200 OK\r\nConnection: close", "true");
+    let replaced = reply("404 Not Found", "");
+    let (client, seen) = serve(vec![reply(CONCORD, "no"), done(), last, replaced]).await;
+    assert_eq!((put_with_ttl(&client).await, put_with_ttl(&client).await), (Ok(true), Ok(true)));
+    assert!(put_with_ttl(&client).await.unwrap_err().to_string().contains("runs Consul"));
+    assert_eq!(targets(&seen), [QUESTION, EXPIRING, EXPIRING, QUESTION]);
+}
+
+#[tokio::test]
+async fn additions_pass_a_proxy_that_closes_each_connection() {
+    let answer = reply(&format!("{CONCORD}\r\nConnection: close"), "no");
+    let (client, seen) = serve(vec![answer, reply("200 OK", "true")]).await;
+    assert_eq!(put_with_ttl(&client).await, Ok(true));
+    assert_eq!(targets(&seen), [QUESTION, EXPIRING]);
+}
+
+#[tokio::test]
+async fn a_list_that_consul_can_serve_costs_no_extra_request() {
+    let (client, seen) = serve(vec![reply("200 OK", "[]")]).await;
+    client.kv_scan(&Key::from("k"), None, &QueryOptions::default()).await.unwrap();
+    assert_eq!(targets(&seen), ["GET /v1/kv/k?recurse&times"]);
+}
+
 #[tokio::test]
 async fn a_connection_closed_while_idle_is_replaced() {
     let close = reply("200 OK\r\nConnection: close", "\"\"");

@@ -147,6 +147,7 @@ impl Source {
         };
         let connect = |address: &String| {
             Client::with_tls(address, &tls)?
+                .with_unchecked_additions()
                 .with_stall_timeout(limits::REQUEST_TIMEOUT)
                 .with_header(LOOP_HEADER, "1")
         };

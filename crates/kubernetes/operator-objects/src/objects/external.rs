@@ -139,6 +139,7 @@ pub async fn unchecked(consul: &Client, desired: &DesiredState) -> Result<Option
             .document(&["health", "runs"], &[("node", node)], &QueryOptions::default())
             .await
         {
+            Err(Error::NeedsConcord { .. }) => return Ok(None),
             Err(error) if error.is_not_found() => return Ok(None),
             runs => runs?,
         };
