@@ -109,7 +109,7 @@ fn every_object_in_every_body_refuses_an_unknown_field() {
 }
 
 #[test]
-fn every_route_refuses_the_conditions_and_selections_that_it_lacks() {
+fn every_route_refuses_near_misses_and_every_write_the_parameters_that_it_lacks() {
     let agent = start();
     let (mut sent, mut wrong) = (0, Vec::new());
     for (method, pattern) in http_api::table() {
@@ -119,14 +119,15 @@ fn every_route_refuses_the_conditions_and_selections_that_it_lacks() {
             continue;
         }
         let own = http_api::parameters_of(method, pattern);
-        let foreign = ["cas", "acquire", "dry-run", "tag", "passing", "peer", "limit"];
-        // Consul's own scripts send this one without effect.
-        let is_tolerated =
-            |name: &str| (method.as_str(), pattern, name) == ("GET", "/v1/config/", "passing");
-        let foreign = foreign.into_iter().filter(|name| !own.contains(name) && !is_tolerated(name));
-        let foreign = foreign.map(str::to_owned);
+        let is_read = method == "GET" || pattern == "/v1/discovery-chain/";
+        let foreign: &[&str] = if is_read {
+            &["dry-run", "at-index"]
+        } else {
+            &["cas", "acquire", "dry-run", "tag", "passing", "peer", "limit"]
+        };
+        let foreign = foreign.iter().filter(|name| !own.contains(name)).map(|it| (*it).to_owned());
         let misspelled = own.iter().filter(|name| name.len() > 2).map(|name| format!("{name}x"));
-        let unknown = (method != "GET").then(|| "zzyzx".to_owned());
+        let unknown = (!is_read).then(|| "zzyzx".to_owned());
         for name in foreign.chain(misspelled).chain(unknown) {
             let suffix = if pattern.ends_with('/') { ID } else { "" };
             let target = format!("{pattern}{suffix}?{name}=1");
@@ -139,9 +140,56 @@ fn every_route_refuses_the_conditions_and_selections_that_it_lacks() {
     }
     assert!(wrong.is_empty(), "{} of {sent} were not refused:\n{}", wrong.len(), wrong.join("\n"));
     assert_refused(&agent, ("GET", "/v1/health/service/a?passingOnly=1", ""), "mean passing?");
-    for list in ["acl/tokens", "session/list", "kv/", "history"] {
-        assert_refused(&agent, ("GET", &format!("/v1/{list}?filter=a"), ""), "\"filter\"");
+    assert_refused(&agent, ("GET", "/v1/health/service/a?pasing", ""), "mean passing?");
+    for path in ["services", "node/n1"] {
+        assert_refused(&agent, ("GET", &format!("/v1/internal/ui/{path}?peer=a"), ""), "peer");
     }
+}
+
+#[test]
+fn every_read_ignores_the_parameters_that_consul_has_elsewhere() {
+    let agent = start();
+    register_web(&agent);
+    agent.put("/v1/kv/web", "1");
+    agent.put("/v1/agent/service/register", r#"{"Name":"web"}"#);
+    for name in ["a", "b"] {
+        agent.put("/v1/session/create", r#"{"Node":"web","Checks":[]}"#);
+        let query = json!({"Name": name, "Service": {"Service": "web"}}).to_string();
+        assert_eq!(send(&agent, "POST", "/v1/query", &query).status, 200);
+    }
+    let lines = include_str!("../../data/consul-api/endpoints.txt").lines();
+    let lists = lines.filter(|it| !it.starts_with('#') && !it.starts_with("all:"));
+    let lists = lists.filter_map(|it| it.split_once(':'));
+    let of_consul = lists.flat_map(|(_, names)| names.split_whitespace()).chain(["filter"]);
+    let of_consul = BTreeSet::from_iter(of_consul.filter(|name| *name != "seperator"));
+    let (mut sent, mut wrong) = (0, Vec::new());
+    for (method, pattern) in http_api::table().filter(|(method, _)| *method == "GET") {
+        // These never end their response, or take long, or are a proxy.
+        let skipped = ["/monitor", "/metrics/stream", "/pprof/", "/metrics-proxy/"];
+        if skipped.iter().any(|end| pattern.ends_with(end)) {
+            continue;
+        }
+        let path = format!("{pattern}{}", if pattern.ends_with('/') { "web" } else { "" });
+        let own = http_api::parameters_of(method, pattern);
+        let has_peers = ["/v1/internal/ui/services", "/v1/internal/ui/node/"].contains(&pattern);
+        let ignored = of_consul.iter().filter(|name| !own.contains(name));
+        let ignored = Vec::from_iter(ignored.filter(|name| !has_peers || **name != "peer"));
+        for value in ["", "1", "zz"] {
+            let query = Vec::from_iter(ignored.iter().map(|name| format!("{name}={value}")));
+            let target = format!("{path}?{}", query.join("&"));
+            let [before, with, after] = [&path, &target, &path].map(|it| read(&agent, it));
+            sent += 1;
+            // Metrics and times change by themselves.
+            let has_fixed_body = !pattern.starts_with("/v1/operator/")
+                && !["/v1/agent/self", "/v1/agent/host", "/v1/agent/metrics"].contains(&pattern);
+            let is_same =
+                |it: &(u16, String)| it.0 == with.0 && (!has_fixed_body || it.1 == with.1);
+            if before == after && !is_same(&before) || with.0 != before.0 {
+                wrong.push(format!("{path} with {value:?}: {with:?}"));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{} of {sent} differ:\n{}", wrong.len(), wrong.join("\n"));
 }
 
 /// Registers `web` with a check and an ingress gateway, on a node that is also called `web`.

@@ -31,6 +31,7 @@ use super::limits::{BODY_BYTES_MAX, BODY_PAUSE_MAX, UNREAD_BODY_WAIT};
 use super::properties::Pattern;
 use super::query::Query;
 use super::reply::{Failure, HttpResult, Reply};
+use super::routes;
 
 /// Sender of a request. A client of a Unix socket has neither field.
 #[derive(Clone, Default)]
@@ -193,9 +194,16 @@ impl Call<'_> {
         Ok((min_index, u64::try_from(wait.as_millis()).unwrap_or(u64::MAX)))
     }
 
+    /// Returns the value of a parameter, or an empty string if this route ignores it. Code that
+    /// many routes share needs this, because a read can have any parameter of Consul.
+    pub(crate) fn used(&self, name: &str) -> &str {
+        let value = self.query.text(name);
+        if value.is_empty() || routes::uses(self.pattern, name) { value } else { "" }
+    }
+
     /// Returns the requested page of a list.
     fn page(&self) -> Result<Page, Failure> {
-        let number = |name: &str| match self.query.text(name) {
+        let number = |name: &str| match self.used(name) {
             "" => Ok(None),
             text => parse_u64(text)
                 .map(Some)
@@ -312,7 +320,7 @@ impl Call<'_> {
     /// Restricts a catalog or health query to services imported from the cluster peer in `?peer`,
     /// if specified.
     pub fn of_peer<T>(&self, query: TypedQuery<T>) -> TypedQuery<T> {
-        match self.query.text("peer") {
+        match self.used("peer") {
             peer if self.pattern.properties.is_discovery
                 && !peer.is_empty()
                 && !matches!(query.query(), ServerQuery::Imported { .. }) =>

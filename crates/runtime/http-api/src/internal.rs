@@ -10,7 +10,19 @@ use super::reply::{Failure, HttpResult, Reply};
 
 /// Returns the services with their summaries.
 pub async fn services(call: &mut Call<'_>) -> HttpResult {
+    refuse_peer(call)?;
     list(call, UiQuery::Services).await
+}
+
+/// Refuses `?peer` where Consul applies it, because the local objects would pass for the peer's.
+fn refuse_peer(call: &Call<'_>) -> Result<(), Failure> {
+    if call.query.text("peer").is_empty() {
+        return Ok(());
+    }
+    Err(Failure::bad_request(
+        "Bad request: this endpoint does not support the query parameter \"peer\"; read the \
+         services of a peer from /v1/catalog or /v1/health",
+    ))
 }
 
 /// Returns the nodes with their services and checks.
@@ -79,6 +91,7 @@ pub async fn gateway(call: &mut Call<'_>) -> HttpResult {
 
 /// Returns one node with its services and checks.
 pub async fn node(call: &mut Call<'_>) -> HttpResult {
+    refuse_peer(call)?;
     let node = NodeName::new(call.name("Missing node name")?);
     let (meta, reply) = call.document(Query::Ui(UiQuery::Node { node })).await?;
     Ok(reply.map_or_else(|| Reply::empty(StatusCode::NOT_FOUND), |reply| reply.with_read(&meta)))

@@ -40,8 +40,10 @@ const OWN_PARAMETERS: &[&str] = &[
 impl Call<'_> {
     fn can_forward(&self) -> bool {
         let route = &self.pattern.properties;
-        let is_own =
-            |name: &&str| self.query.has(name) && !(*name == "limit" && route.consul_knows_limit);
+        let is_own = |name: &&str| match *name {
+            "limit" => !route.consul_knows_limit && !self.used(name).is_empty(),
+            name => self.query.has(name),
+        };
         route.source == Source::Consul
             && !self.forwarding.is_too_new
             && !OWN_PARAMETERS.iter().any(is_own)

@@ -93,8 +93,6 @@ macro_rules! routes {
 
 const READ: &str = "dc index wait stale consistent";
 const LIST: &str = "dc index wait stale consistent filter";
-/// For a response without rows that the selections of a client's general options could apply to.
-const NO_ROWS: &str = "(filter) (node-meta)";
 const PAGES: &str = "limit after";
 const INSTANCES: &str = "dc index wait stale consistent filter cached tag* near node-meta* peer \
                          merge-central-config limit after";
@@ -107,7 +105,7 @@ const CHANGES: &str =
 /// All routes.
 pub static ROUTES: &[Route] = routes! {
     "/v1/kv/": DATA.suffix(Name) => {
-        GET Servers as LockWatch [READ, KEY_READS, "(node-meta)"] => kv::get,
+        GET Servers as LockWatch [READ, KEY_READS] => kv::get,
         PUT Servers as LockChange [KEY_WRITES, "(raw) (recurse) (keys)"] => kv::put,
         DELETE Servers ["dc recurse cas", "(raw)"] => kv::delete,
     }
@@ -195,7 +193,7 @@ pub static ROUTES: &[Route] = routes! {
     "/v1/peering/token": DATA => { POST PeeringEnabled in Partition [] => peering::generate_token }
     "/v1/peering/establish": DATA => { POST PeeringEnabled in Partition [] => peering::establish }
     "/v1/peering/": DATA.suffix(Name) => {
-        GET PeeringEnabled in Partition [READ, NO_ROWS] => peering::read,
+        GET PeeringEnabled in Partition [READ] => peering::read,
         DELETE PeeringEnabled in Partition [] => peering::delete,
     }
 
@@ -219,13 +217,13 @@ pub static ROUTES: &[Route] = routes! {
         GET Servers [INSTANCES, "passing stream"] => health::service,
     }
     "/v1/health/connect/": DISCOVERY.suffix(Name) => {
-        GET Servers [INSTANCES, "passing", "(connect)"] => health::connect,
+        GET Servers [INSTANCES, "passing"] => health::connect,
     }
     "/v1/health/ingress/": DISCOVERY.suffix(Name) => {
         GET Servers [INSTANCES, "passing"] => health::ingress,
     }
     "/v1/health/node/": DISCOVERY.suffix(Name) => {
-        GET Servers [LIST, PAGES, "peer", "(node-meta)"] => health::node,
+        GET Servers [LIST, PAGES, "peer"] => health::node,
     }
     "/v1/health/checks/": DISCOVERY.suffix(Name) => {
         GET Servers [LIST, PAGES, "near node-meta* peer"] => health::checks,
@@ -248,7 +246,7 @@ pub static ROUTES: &[Route] = routes! {
         PUT Servers ["dc"] => catalog::deregister,
     }
     "/v1/catalog/datacenters": DISCOVERY.counter("catalog_datacenters") => {
-        GET Servers in Cluster [NO_ROWS] => catalog::datacenters,
+        GET Servers in Cluster [] => catalog::datacenters,
     }
     "/v1/catalog/nodes": DISCOVERY.counter("catalog_nodes") => {
         GET Servers in Partition [LIST, PAGES, "near node-meta* peer"] => catalog::nodes,
@@ -260,16 +258,16 @@ pub static ROUTES: &[Route] = routes! {
         GET Servers [INSTANCES] => catalog::service,
     }
     "/v1/catalog/connect/": DISCOVERY.suffix(Name) => {
-        GET Servers [INSTANCES, "(connect)"] => catalog::connect,
+        GET Servers [INSTANCES] => catalog::connect,
     }
     "/v1/catalog/gateway-services/": DISCOVERY.suffix(Name).counter("catalog_gateway_services") => {
         GET Servers [READ] => catalog::gateway_services,
     }
     "/v1/catalog/node/": DISCOVERY.suffix(Name).counter("catalog_node_services") => {
-        GET Servers [LIST, "peer merge-central-config", "(node-meta)"] => catalog::node,
+        GET Servers [LIST, "peer merge-central-config"] => catalog::node,
     }
     "/v1/catalog/node-services/": DISCOVERY.suffix(Name).counter("catalog_node_service_list") => {
-        GET Servers [LIST, "peer merge-central-config", "(node-meta)"] => catalog::node_services,
+        GET Servers [LIST, "peer merge-central-config"] => catalog::node_services,
     }
 
     "/v1/session/create": DATA.defaults_to_own_node() => {
@@ -279,12 +277,12 @@ pub static ROUTES: &[Route] = routes! {
         PUT Servers as System ["dc"] => session::destroy,
     }
     "/v1/session/renew/": DATA.suffix(Name) => { PUT Servers as System ["dc"] => session::renew }
-    "/v1/session/info/": DATA.suffix(Name) => { GET Servers [READ, NO_ROWS] => session::info }
+    "/v1/session/info/": DATA.suffix(Name) => { GET Servers [READ] => session::info }
     "/v1/session/node/": DATA.suffix(Name) => { GET Servers [READ] => session::node }
     "/v1/session/list": DATA => { GET Servers [READ] => session::list }
 
     "/v1/coordinate/datacenters": DATA => {
-        GET Servers in Cluster [NO_ROWS] => coordinate::datacenters,
+        GET Servers in Cluster [] => coordinate::datacenters,
     }
     "/v1/coordinate/nodes": DATA => {
         GET Servers in Partition [READ, "segment"] => coordinate::nodes,
@@ -305,10 +303,10 @@ pub static ROUTES: &[Route] = routes! {
     }
 
     "/v1/status/leader": OWN => {
-        GET Servers in Cluster as QuickRead ["dc", NO_ROWS] => status::leader,
+        GET Servers in Cluster as QuickRead ["dc"] => status::leader,
     }
     "/v1/status/peers": OWN => {
-        GET Servers in Cluster as QuickRead ["dc", NO_ROWS] => status::peers,
+        GET Servers in Cluster as QuickRead ["dc"] => status::peers,
     }
 
     "/v1/event/fire/": OWN.suffix(Name) => {
@@ -323,20 +321,20 @@ pub static ROUTES: &[Route] = routes! {
         DELETE Keyring(Write) in Cluster ["relay-factor"] => keyring::change(KeyOperation::Remove),
     }
     "/v1/operator/raft/configuration": OWN => {
-        GET Servers in Cluster ["dc stale", NO_ROWS] => operator::raft_configuration,
+        GET Servers in Cluster ["dc stale"] => operator::raft_configuration,
     }
     "/v1/operator/raft/peer": OWN => {
         DELETE Servers in Cluster ["dc id address"] => operator::remove_peer,
     }
     "/v1/operator/autopilot/configuration": DATA => {
-        GET Servers in Cluster ["dc stale", NO_ROWS] => autopilot::config,
+        GET Servers in Cluster ["dc stale"] => autopilot::config,
         PUT Servers in Cluster ["dc cas"] => autopilot::set_config,
     }
     "/v1/operator/autopilot/health": OWN => {
-        GET Servers in Cluster ["dc", NO_ROWS] => autopilot::health,
+        GET Servers in Cluster ["dc"] => autopilot::health,
     }
     "/v1/operator/autopilot/state": OWN => {
-        GET Servers in Cluster ["dc", NO_ROWS] => autopilot::state,
+        GET Servers in Cluster ["dc"] => autopilot::state,
     }
     "/v1/operator/diagnosis": OWN => {
         GET Operator(Read) in Cluster as QuickRead [] => diagnosis::cluster,
@@ -376,7 +374,7 @@ pub static ROUTES: &[Route] = routes! {
 
     "/v1/config": DATA => { PUT Servers ["dc cas"] => mesh::config::put }
     "/v1/config/": DATA.suffix(Name) => {
-        GET Servers [LIST, "bounded cached", "(passing)"] => mesh::config::get,
+        GET Servers [LIST, "bounded cached"] => mesh::config::get,
         DELETE Servers ["dc cas"] => mesh::config::delete,
     }
 
@@ -481,7 +479,7 @@ pub static ROUTES: &[Route] = routes! {
     "/v1/agent/dns/": OWN.suffix(LocalName) => { GET Servers ["type"] => diagnosis::dns }
     "/v1/agent/ready": OWN => { GET Nothing in Cluster as QuickRead ["stale"] => status::ready }
     "/v1/agent/cut-off": OWN => { PUT Agent(Write) [] => status::cut_off }
-    "/v1/agent/self": OWN => { GET Objects in Cluster [NO_ROWS] => agent::self_view }
+    "/v1/agent/self": OWN => { GET Objects in Cluster [] => agent::self_view }
     "/v1/agent/version": OWN => { GET Nothing in Cluster [] => agent::version }
     "/v1/agent/members": OWN => {
         GET Objects in Partition ["wan filter segment"] => agent::members,
@@ -565,4 +563,11 @@ pub fn parameters_of(method: &Method, pattern: &str) -> Vec<&'static str> {
     let endpoints =
         ROUTES.iter().filter(|it| it.pattern.path == pattern).flat_map(|it| it.endpoints);
     endpoints.filter(|it| it.method == method).flat_map(super::parameters::names).collect()
+}
+
+/// Returns whether an endpoint of a route uses a query parameter.
+pub(crate) fn uses(pattern: &Pattern, name: &str) -> bool {
+    let route = ROUTES.iter().find(|it| it.pattern.path == pattern.path);
+    let endpoints = route.into_iter().flat_map(|it| it.endpoints);
+    endpoints.flat_map(super::parameters::names).any(|own| own == name)
 }

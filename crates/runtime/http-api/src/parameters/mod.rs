@@ -1,13 +1,17 @@
 //! Query parameters: each row of the route table lists those that its handler uses, and [`check`]
-//! refuses a request that states others. Otherwise `DELETE /v1/kv/a?cass=5` would delete without its
-//! condition, and `/v1/catalog/service/web?passing` would list failed instances.
+//! decides about the others.
 //!
-//! In a row, names are separated by spaces, and `*` follows a name that can be repeated. A name in
-//! parentheses is accepted although the handler does not use it, because it cannot mislead there:
-//! a program may pass the same `node-meta` to its reads of the catalog and of keys.
+//! - A write refuses them. Otherwise `DELETE /v1/kv/a?cass=5` would delete without its condition.
+//! - A read ignores those that Consul has anywhere, as Consul does, because programs pass the same
+//!   options to all of their reads. It refuses near misses such as `?pasing`, and Concord's own
+//!   parameters of other endpoints, such as `?at-index`.
+//!
+//! In a row, names are separated by spaces, and `*` follows a name that can be repeated. A write
+//! accepts a name in parentheses without using it, because clients of Consul send it there.
 
 mod table;
 
+use table::OF_CONSUL;
 pub(crate) use table::{Kind, PARAMETERS};
 
 use crate::query::Query;
@@ -101,7 +105,12 @@ fn tolerates(endpoint: &Endpoint, name: &str) -> bool {
     listed(endpoint).any(|own| own.starts_with('(') && own.trim_matches(['(', ')']) == name)
 }
 
-/// Refuses a request with a parameter that its endpoint would ignore.
+/// Returns whether an endpoint only reads. A discovery chain is also read with `POST`.
+fn is_read(endpoint: &Endpoint) -> bool {
+    endpoint.method.is_safe() || names(endpoint).any(|name| name == "index")
+}
+
+/// Refuses a request with a parameter that its endpoint must not ignore.
 ///
 /// A read may have a name that resembles no parameter, such as `?nocache=1`, because monitors and
 /// proxies add such names and Consul accepts them.
@@ -120,13 +129,14 @@ pub fn check(endpoint: &Endpoint, query: &Query<'_>) -> Result<(), BadParameter>
         };
         let shown = || name.chars().take(64).collect();
         match kind_of(name) {
+            _ if is_read(endpoint) && OF_CONSUL.binary_search(&name).is_ok() => {}
             _ if tolerates(endpoint, name) => {}
             _ if (name, value) == ("format", "json") => {}
             Some(Kind::Boolean) if is_off(value) => {}
             Some(Kind::Integer | Kind::Text) if value.is_empty() => {}
             Some(_) => return Err(BadParameter::Unsupported { name: shown(), advice: own() }),
             None => match meant(endpoint, name) {
-                None if endpoint.method.is_safe() => {}
+                None if is_read(endpoint) => {}
                 meant => {
                     let advice = meant.map_or_else(own, |meant| format!("did you mean {meant}?"));
                     return Err(BadParameter::Unknown { name: shown(), advice });
@@ -173,6 +183,24 @@ fn check_repetition(
 mod tests {
     use super::*;
     use crate::routes::ROUTES;
+
+    #[test]
+    fn reads_accept_each_parameter_of_consul() {
+        assert!(OF_CONSUL.is_sorted());
+        let lines = include_str!("../../../../../tests/data/consul-api/endpoints.txt").lines();
+        let lists = lines.filter(|it| !it.starts_with('#')).filter_map(|it| it.split_once(':'));
+        let of_consul = Vec::from_iter(lists.flat_map(|(_, names)| names.split_whitespace()));
+        for endpoint in ROUTES.iter().flat_map(|it| it.endpoints).filter(|it| is_read(it)) {
+            assert!(
+                !listed(endpoint).any(|name| name.starts_with('(')),
+                "a read needs no exception"
+            );
+            for name in &of_consul {
+                let query = format!("{name}=a");
+                assert_eq!(check(endpoint, &Query::parse(&query).expect("valid")), Ok(()));
+            }
+        }
+    }
 
     #[test]
     fn the_table_is_sorted_and_has_the_parameters_of_all_routes() {

@@ -126,3 +126,17 @@ pub static PARAMETERS: &[(&str, Kind, &str)] = &[
     ("wan", Flag, "Uses the WAN pool, which contains the servers of all datacenters."),
     ("window", Text, "Period of the rates: `2m`, `5m` (the default), `15m` or `1h`."),
 ];
+
+/// Parameters that any endpoint of Consul has, up to version 2.1, sorted by name.
+#[rustfmt::skip]
+pub static OF_CONSUL: &[&str] = &[
+    "acquire", "address", "authmethod", "authmethod-ns", "by", "cached", "cas", "compile-dc",
+    "connect", "consistent", "dc", "debug", "destination", "enable", "expanded", "filter", "flags",
+    "format", "gc", "global", "hash", "id", "index", "keys", "kind", "leader", "limit",
+    "local-only", "logjson", "loglevel", "max_stale", "merge-central-config", "message", "name",
+    "near", "node", "node-meta", "note", "ns", "partition", "passing", "peer", "pem", "policy",
+    "pretty", "prune", "raw", "reason", "recurse", "relay-factor", "release",
+    "replace-existing-checks", "role", "sameness-group", "seconds", "segment", "send_report",
+    "separator", "service", "servicename", "signed", "source", "source-type", "stale", "tag",
+    "today_only", "token", "wait", "wan",
+];
