@@ -77,8 +77,16 @@ fn filled(path: &str, value: &str) -> String {
     steps.collect::<Vec<_>>().join("/")
 }
 
+/// Returns whether Consul skips the field `Zzyzx` in a body.
+fn consul_skips(path: &str, body: &Value) -> bool {
+    let text = body.to_string();
+    let objects = ["Definition", "Connect", "PeerMeta"];
+    ["/v1/session/create", "/v1/discovery-chain/{service}"].contains(&path)
+        || objects.iter().any(|object| text.contains(&format!(r#""{object}":{{"Zzyzx""#)))
+}
+
 #[test]
-fn every_object_in_every_body_refuses_an_unknown_field() {
+fn an_unknown_field_is_refused_wherever_consul_refuses_it() {
     let agent = start();
     let api = agent.get_json("/v1/openapi.json");
     let (mut sent, mut wrong) = (0, Vec::new());
@@ -98,14 +106,76 @@ fn every_object_in_every_body_refuses_an_unknown_field() {
             for body in bodies {
                 let response = send(&agent, &method, &target, &body.to_string());
                 sent += 1;
-                if response.status < 400 || !response.text().contains("Zzyzx") {
+                let is_refused = response.status >= 400 && response.text().contains("Zzyzx");
+                if is_refused == consul_skips(path, &body) {
                     wrong.push(format!("{method} {path} {body}: {}", response.text()));
                 }
             }
         }
     }
     assert!(sent > 300, "only {sent} bodies were generated");
-    assert!(wrong.is_empty(), "{} of {sent} were not refused:\n{}", wrong.len(), wrong.join("\n"));
+    assert!(wrong.is_empty(), "{} of {sent} differ:\n{}", wrong.len(), wrong.join("\n"));
+}
+
+#[test]
+fn where_consul_skips_unknown_fields_only_near_misses_are_refused() {
+    let agent = start();
+    let check = |definition: &str| {
+        format!(r#"{{"Node":"a","CheckID":"c","Name":"c","Definition":{{{definition}}}}}"#)
+    };
+    let node =
+        |definition| format!(r#"{{"Node":"a","Address":"a","Check":{}}}"#, check(definition));
+    let interval = || agent.get_json("/v1/health/node/a")[0]["Definition"]["Interval"].clone();
+    let both = r#""HTTP":"http://a","Interval":"5s","IntervalDuration":"7s","TimeoutDuration":1"#;
+    agent.put("/v1/catalog/register", &node(both));
+    assert_eq!(interval(), "5s");
+    agent.put("/v1/txn", &format!(r#"[{{"Check":{{"Verb":"set","Check":{}}}}}]"#, check(both)));
+    assert_eq!(interval(), "7s");
+    let session = r#"{"hostname":"a","TTL":"30s","dc":"dc1","Namespace":"default"}"#;
+    agent.put("/v1/session/create", session);
+    agent.put("/v1/agent/service/register", r#"{"Name":"a","Connect":{"Proxy":{"Command":"a"}}}"#);
+
+    let sidecar = r#"{"Name":"b","Connect":{"SidecarService":{"Zzyzx":"a"}}}"#;
+    for (path, body, cause) in [
+        ("session/create", r#"{"TLL":"30s"}"#, "did you mean TTL?"),
+        ("session/create", r#"{"TLT":"30s"}"#, "did you mean TTL?"),
+        ("session/create", r#"{"NodeCheck":["a"]}"#, "did you mean NodeChecks?"),
+        ("session/create", r#"{"ServiceChecks":[{"Ids":"a"}]}"#, "did you mean ID?"),
+        ("session/create", r#"{"TTL":"30s","ttl":"40s"}"#, "repeated field"),
+        ("session/create", r#"{"Datacenter":"dc2"}"#, "?dc"),
+        ("session/create", r#"{"dc":"dc2"}"#, "?dc"),
+        ("session/create", r#"{"Namespace":"team"}"#, "Enterprise"),
+        ("session/create", r#"{"Partition":"team"}"#, "Enterprise"),
+        ("catalog/register", &node(r#""Intervall":"5s""#), "did you mean Interval?"),
+        ("agent/service/register", r#"{"Name":"b","Connect":{"Nativ":true}}"#, "mean Native?"),
+        ("agent/service/register", sidecar, "Zzyzx"),
+    ] {
+        assert_refused(&agent, ("PUT", &format!("/v1/{path}"), body), cause);
+    }
+    let sessions = agent.get_json("/v1/session/list");
+    assert_eq!((&sessions[0]["TTL"], &sessions[1]), (&json!("30s"), &Value::Null));
+}
+
+/// A field of Consul that we lack would be dropped there without an error.
+#[test]
+fn the_objects_that_skip_unknown_fields_have_all_fields_of_consul() {
+    let api = include_str!("../../../crates/runtime/http-api/openapi.json");
+    let api: Value = serde_json::from_str(api).expect("JSON");
+    for (object, schema) in [
+        ("Registration Check.Definition: ", "CheckDefinition"),
+        ("Registration Service.Connect: ", "ConnectSettings"),
+        ("Registration Service.Connect.PeerMeta: ", "PeerMeta"),
+        ("ServiceSpec Connect: ", "ConnectSpec"),
+        ("ChainOverrides: ", "ChainOverrides"),
+    ] {
+        let mut lines = include_str!("../../data/consul-api/fields.txt").lines();
+        let names = lines.find_map(|line| line.strip_prefix(object)).expect("the object");
+        // Consul's agents do not use it in a registration.
+        for name in names.split(' ').filter(|name| (schema, *name) != ("ConnectSpec", "PeerMeta")) {
+            let ours = &api["components"]["schemas"][schema]["properties"];
+            assert!(ours.get(name).is_some(), "{schema} lacks {name}");
+        }
+    }
 }
 
 #[test]

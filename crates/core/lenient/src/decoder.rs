@@ -108,13 +108,18 @@ impl<'a> Decoder<'a> {
     }
 
     /// Returns the known field that this unknown one misspells or abbreviates, such as `Filter` for
-    /// `Filtr` and `Value` for `Val`.
+    /// `Filtr`, `Name` for `Nmae` and `Value` for `Val`.
     #[must_use]
     pub fn meant(&self) -> Option<&'static str> {
         let Some(Ignored::Unknown { known, .. }) = self.ignored else { return None };
         let name = String::from_iter(letters(self.name()));
         let continues = |known: &&str| letters(known).take(name.len()).eq(name.chars());
-        closest(&name, known.iter().copied()).or_else(|| known.iter().copied().find(continues))
+        let is_swapped = |known: &&str| {
+            known.len() == name.len()
+                && strsim::osa_distance(&name, &known.to_ascii_lowercase()) == 1
+        };
+        closest(&name, known.iter().copied())
+            .or_else(|| known.iter().copied().find(|it| is_swapped(it) || continues(it)))
     }
 
     /// Returns whether nothing is lost with this unknown or repeated field.

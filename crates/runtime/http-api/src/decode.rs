@@ -5,6 +5,9 @@
 //! An unknown or repeated field is an error, because the rest of the request can mean something
 //! else without it: `{"Node": "a", "Service": "web"}` would deregister the whole node. Only the
 //! fields in [`UNUSED_FIELDS`] and empty ones are skipped.
+//!
+//! Consul skips unknown fields in a few objects, and its clients rely on that. In those, only a
+//! field that resembles a known one is an error: see [`OPEN_OBJECTS`] and [`read_open`].
 
 use backend::is_default_tenancy;
 pub use lenient::Error as DecodeError;
@@ -14,16 +17,18 @@ use serde::de::DeserializeOwned;
 
 /// Fields that Consul accepts and does not use, by the name of the struct that lacks them. Most
 /// arrive when a client writes an object back as it has read it.
-const UNUSED_FIELDS: [(&str, &[&str]); 8] = [
+const UNUSED_FIELDS: [(&str, &[&str]); 6] = [
     ("CaBody", &["ClusterID", "CreateIndex", "ModifyIndex"]),
     ("CheckSpec", &["ServiceID", "ProxyHTTP", "ProxyGRPC", "CreateIndex", "ModifyIndex"]),
-    ("ConnectSpec", &["PeerMeta"]),
-    ("CreateFields", &["ID", "CreateIndex", "ModifyIndex"]),
     ("Deregistration", &["Address"]),
     ("NodeService", &["ContentHash", "Datacenter"]),
     ("Registration", &["CreateIndex", "ModifyIndex"]),
     ("ServiceSpec", &["ContentHash", "CreateIndex", "ModifyIndex"]),
 ];
+
+/// Structs in which Consul skips unknown fields, although it refuses them in the rest of the body.
+/// Concord must have each field of Consul that has an effect there, or it would drop that field.
+const OPEN_OBJECTS: [&str; 4] = ["CheckDefinition", "ConnectSettings", "ConnectSpec", "PeerMeta"];
 
 /// Structs in which a missing field deletes more. An unknown field is an error here even if it is
 /// empty, as `{"Node": "a", "ServiceName": "$UNSET"}` would deregister the node.
@@ -40,6 +45,11 @@ pub fn text(body: &[u8]) -> Result<String, DecodeError> {
 /// Decodes a body into a type.
 pub fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, DecodeError> {
     read_with(body, |body| rest(body))
+}
+
+/// Like [`read`], for a body in all of whose objects Consul skips unknown fields.
+pub fn read_open<T: DeserializeOwned>(body: &[u8]) -> Result<T, DecodeError> {
+    read_with(body, |body| lenient::decode(body, &refuse_near_miss))
 }
 
 /// Parses a body for a function that calls [`take`] or [`discard`] before it decodes the [`rest`].
@@ -110,7 +120,19 @@ fn is_unused(field: &Decoder<'_>) -> bool {
     names.into_iter().any(|name| same_name(name, field.name()))
 }
 
+fn refuse_near_miss(field: &Decoder<'_>) -> Result<(), DecodeError> {
+    let is_foreign = !field.is_repeated() && field.meant().is_none();
+    if is_tenancy(field)? || is_foreign || field.states_nothing() {
+        Ok(())
+    } else {
+        lenient::refuse(field)
+    }
+}
+
 fn refuse(field: &Decoder<'_>) -> Result<(), DecodeError> {
+    if field.unknown_in().is_some_and(|object| OPEN_OBJECTS.contains(&object)) {
+        return refuse_near_miss(field);
+    }
     let may_be_empty = field.unknown_in().is_none_or(|it| !WITHOUT_EMPTY_FIELDS.contains(&it));
     if is_tenancy(field)? || is_unused(field) || (may_be_empty && field.states_nothing()) {
         Ok(())

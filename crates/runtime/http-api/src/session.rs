@@ -12,7 +12,7 @@ use server::operation;
 use server::request::{Query, Write};
 use uuid::Uuid;
 
-use super::decode::{read as read_body, read_with};
+use super::decode::{read_open, read_with};
 use super::extract::Call;
 use super::reply::{Failure, HttpResult, Reply};
 
@@ -30,6 +30,9 @@ const LOCK_DELAY_SECONDS_BELOW: i64 = 1000;
 struct CreateFields {
     name: String,
     datacenter: String,
+    /// Name of `datacenter` in the options of client libraries.
+    #[serde(rename = "DC")]
+    dc: String,
     node: Option<NodeName>,
     lock_delay: Json,
     behavior: String,
@@ -61,10 +64,10 @@ pub async fn create(call: &mut Call<'_>) -> HttpResult {
     }
     let body = call.take_body().await?;
     let given: CreateFields =
-        if body.is_empty() { CreateFields::default() } else { read_body(&body)? };
+        if body.is_empty() { CreateFields::default() } else { read_open(&body)? };
     let datacenter =
         if call.is_elsewhere() { call.query.text("dc") } else { &call.state.datacenter };
-    if !["", datacenter].contains(&given.datacenter.as_str()) {
+    if [&given.datacenter, &given.dc].iter().any(|it| !["", datacenter].contains(&it.as_str())) {
         return Err(Failure::bad_request("Datacenter in the body has no effect; use ?dc"));
     }
     let may_be_shared = !given.names_its_node();

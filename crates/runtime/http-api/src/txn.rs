@@ -2,6 +2,7 @@
 
 use backend::audited;
 use http::StatusCode;
+use lenient::{Node, same_name};
 use model::{TxnError, TxnOp, TxnResponse, TxnResult};
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
@@ -9,6 +10,7 @@ use server::input::{self, InputError, Operation};
 use server::operation;
 use server::request::{ReadMeta, ReadOptions, RequestError};
 
+use super::decode;
 use super::extract::Call;
 use super::reply::{Failure, HttpResult, Reply};
 
@@ -36,11 +38,38 @@ async fn read_operations(call: &mut Call<'_>) -> Result<Vec<TxnOp>, Failure> {
             )
         })
         .await?;
-    let parsed = super::decode::read::<Vec<Operation>>(&body);
+    let parsed = decode::read_with(&body, |body| {
+        rename_durations(body, &["Check", "Check", "Definition"]);
+        decode::rest::<Vec<Operation>>(body)
+    });
     let operations = parsed.map_err(|error| InputError::Body(error.to_string()))?;
     input::check_count(&operations, limits.txn_operations_max)?;
     call.audit(|| operations.iter().filter_map(audited::of_operation));
     Ok(input::transaction(operations, limits.kv_value_bytes_max)?)
+}
+
+/// Lets `IntervalDuration` and its like replace `Interval` and its like in the objects at a path.
+/// Consul applies these names in a transaction, and skips them in a registration.
+fn rename_durations(node: &mut Node<'_>, path: &[&str]) {
+    match (node, path) {
+        (Node::List(items), _) => items.iter_mut().for_each(|it| rename_durations(it, path)),
+        (Node::Map(pairs), [step, rest @ ..]) => {
+            let below = pairs.iter_mut().filter(|(key, _)| same_name(key, step));
+            below.for_each(|(_, value)| rename_durations(value, rest));
+        }
+        (Node::Map(pairs), []) => {
+            for name in ["Interval", "Timeout", "DeregisterCriticalServiceAfter"] {
+                let long = format!("{name}Duration");
+                let given = pairs.extract_if(.., |(key, it)| same_name(key, &long) && it.is_set());
+                let renamed = Vec::from_iter(given.map(|(_, value)| (name.into(), value)));
+                if !renamed.is_empty() {
+                    pairs.retain(|(key, _)| !same_name(key, name));
+                    pairs.extend(renamed);
+                }
+            }
+        }
+        _ => {}
+    }
 }
 
 #[derive(Serialize)]

@@ -5,7 +5,7 @@ use model::{MeshGatewayConfig, Nanos, Open, ServiceName};
 use serde::Deserialize;
 use server::request::{MeshQuery, Overrides, Query};
 
-use crate::decode::read;
+use crate::decode::read_open;
 use crate::extract::Call;
 use crate::reply::{Failure, HttpResult};
 
@@ -39,7 +39,7 @@ fn read_overrides(body: &[u8]) -> Result<Overrides, Failure> {
     let wrong = |error: String| {
         Failure::bad_request(format!("Bad request: Request decoding failed: {error}"))
     };
-    let given: ChainOverrides = read(body).map_err(|error| wrong(error.to_string()))?;
+    let given: ChainOverrides = read_open(body).map_err(|error| wrong(error.to_string()))?;
     let connect_timeout = given.override_connect_timeout.0;
     let mesh_gateway = given.override_mesh_gateway.mode;
     if !matches!(mesh_gateway.as_str(), "" | "none" | "local" | "remote") {
