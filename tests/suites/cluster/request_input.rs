@@ -338,6 +338,7 @@ fn a_mistake_in_a_write_changes_nothing() {
         ("txn", &set(r#""Index":1"#), "use cas"),
         ("txn", &set(&format!(r#""Session":"{ID}""#)), "check-session"),
         ("txn", two, "only have one"),
+        ("txn?cas=1", &set(r#""Value":"""#), "\"cas\""),
         ("txn?ns=team", &set(r#""Value":"""#), "Enterprise"),
         ("config", &resolver(r#""Subsets":{"v1":{"Filtr":"a"}}"#), "Subsets.v1.Filtr"),
         ("config", &resolver(r#""Subsets":{"v1":{"Filter":"a"},"v1":{}}"#), "Subsets.v1"),
@@ -419,7 +420,10 @@ fn what_clients_of_consul_send_without_effect_is_accepted() {
         ("agent/service/register", format!(r#""Name":"a","name":"a","Ports":null,{check}"#)),
         ("session/create", format!(r#""ID":"{ID}","Datacenter":"dc1",{indexes}"#)),
     ] {
-        agent.put(&format!("/v1/{path}?dc=dc1&wait=1s&stale&ns=&_=1"), &format!("{{{fields}}}"));
+        agent.put(
+            &format!("/v1/{path}?dc=dc1&wait=1s&stale&ns=&_=1&wan=1"),
+            &format!("{{{fields}}}"),
+        );
     }
     let options = "near=_agent&index=0&cached&filter=&passing=false&nocache=1&ts=2&format=json";
     for path in ["catalog/service/a", "agent/self", "session/list", "status/leader"] {
@@ -427,6 +431,7 @@ fn what_clients_of_consul_send_without_effect_is_accepted() {
     }
     let selected = agent.get_json("/v1/catalog/datacenters?node-meta=rack:1&filter=Node==a");
     assert_eq!(selected, json!(["dc1"]));
+    agent.put("/v1/txn?filter=a&node-meta=a:b", r#"[{"KV":{"Verb":"get-tree","Key":"a"}}]"#);
     assert_eq!(read(&agent, "/v1/health/service/a?passing&passing=true").0, 200);
     agent.put("/v1/catalog/register?node-meta=rack:1", r#"{"Node":"b","Address":"a"}"#);
     assert_eq!(agent.get_json("/v1/catalog/node/b")["Node"]["Meta"], json!({"rack": "1"}));
@@ -479,7 +484,10 @@ fn a_clone_that_would_not_be_as_stated_is_refused() {
     for body in [r#"{"ExpirationTTL":"1h"}"#, r#"{"Policies":[{"Name":"a"}]}"#] {
         assert_refused(&agent, ("PUT", &path, body), "only Description");
     }
+    let other = json!({"AccessorID": ID}).to_string();
+    assert_refused(&agent, ("PUT", &path, &other), "only Description");
     agent.put(&path, r#"{"AccessorID":"","Description":"a","Local":false,"Policies":null}"#);
+    agent.put(&path, &json!({"AccessorID": own["AccessorID"], "Description": "a"}).to_string());
 }
 
 #[test]

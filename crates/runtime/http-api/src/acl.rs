@@ -383,7 +383,11 @@ async fn clone(call: &mut Call<'_>, accessor: &str) -> HttpResult {
     let body = call.take_body().await?;
     let (given, ttl) = if body.is_empty() { Default::default() } else { read_token(&body, false)? };
     let description = given.description.clone();
-    let unchanged = AclToken { description: description.clone(), ..AclToken::default() };
+    // Clients repeat the ID of the original in the body.
+    let accessor_id =
+        if given.accessor_id == accessor { accessor.to_owned() } else { String::new() };
+    let unchanged =
+        AclToken { accessor_id, description: description.clone(), ..AclToken::default() };
     if ttl != 0 || given != unchanged {
         return Err(decoding_failed(
             AclObject::Token,

@@ -31,7 +31,7 @@ use super::limits::{BODY_BYTES_MAX, BODY_PAUSE_MAX, UNREAD_BODY_WAIT};
 use super::properties::Pattern;
 use super::query::Query;
 use super::reply::{Failure, HttpResult, Reply};
-use super::routes;
+use super::{parameters, routes};
 
 /// Sender of a request. A client of a Unix socket has neither field.
 #[derive(Clone, Default)]
@@ -198,7 +198,8 @@ impl Call<'_> {
     /// many routes share needs this, because a read can have any parameter of Consul.
     pub(crate) fn used(&self, name: &str) -> &str {
         let value = self.query.text(name);
-        if value.is_empty() || routes::uses(self.pattern, name) { value } else { "" }
+        let names = || routes::endpoints_of(self.pattern).iter().flat_map(parameters::names);
+        if value.is_empty() || names().any(|own| own == name) { value } else { "" }
     }
 
     /// Returns the requested page of a list.

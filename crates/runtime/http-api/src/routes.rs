@@ -565,9 +565,7 @@ pub fn parameters_of(method: &Method, pattern: &str) -> Vec<&'static str> {
     endpoints.filter(|it| it.method == method).flat_map(super::parameters::names).collect()
 }
 
-/// Returns whether an endpoint of a route uses a query parameter.
-pub(crate) fn uses(pattern: &Pattern, name: &str) -> bool {
-    let route = ROUTES.iter().find(|it| it.pattern.path == pattern.path);
-    let endpoints = route.into_iter().flat_map(|it| it.endpoints);
-    endpoints.flat_map(super::parameters::names).any(|own| own == name)
+/// Returns the endpoints of a route.
+pub(crate) fn endpoints_of(pattern: &Pattern) -> &'static [Endpoint] {
+    ROUTES.iter().find(|it| it.pattern.path == pattern.path).map_or(&[], |it| it.endpoints)
 }

@@ -10,15 +10,22 @@ use server::input::{self, InputError, Operation};
 use server::operation;
 use server::request::{ReadMeta, ReadOptions, RequestError};
 
-use super::decode;
 use super::extract::Call;
 use super::reply::{Failure, HttpResult, Reply};
+use super::{decode, parameters, routes};
 
 /// `PUT`: runs a transaction. A read-only transaction is a read with the requested consistency
 /// mode.
 pub async fn put(call: &mut Call<'_>) -> HttpResult {
-    let operations = read_operations(call).await?;
-    let Some(operations_of_read) = input::only_reads(&operations) else {
+    let operations = read_operations(call).await;
+    let reads = operations.as_deref().ok().and_then(input::only_reads);
+    let Some(operations_of_read) = reads else {
+        if call.query.pairs().next().is_some() {
+            for endpoint in routes::endpoints_of(call.pattern) {
+                parameters::check_write(endpoint, &call.query)?;
+            }
+        }
+        let operations = operations?;
         return reply(&call.send(operation::transaction(operations)).await?, None);
     };
     let (consistency, max_stale_ms) = call.consistency()?;

@@ -23,7 +23,7 @@ pub const ANY: &str = "*";
 
 /// Parameters that every endpoint accepts. Client libraries add them to all requests from their
 /// general options, and they select no rows and set no condition. `_` defeats a browser's cache.
-const GENERAL: [&str; 21] = [
+const GENERAL: [&str; 22] = [
     "_",
     "authmethod-ns",
     "cached",
@@ -45,6 +45,7 @@ const GENERAL: [&str; 21] = [
     "stale",
     "token",
     "wait",
+    "wan",
 ];
 
 /// Error for a parameter that would have no effect.
@@ -105,9 +106,9 @@ fn tolerates(endpoint: &Endpoint, name: &str) -> bool {
     listed(endpoint).any(|own| own.starts_with('(') && own.trim_matches(['(', ')']) == name)
 }
 
-/// Returns whether an endpoint only reads. A discovery chain is also read with `POST`.
+/// Returns whether an endpoint reads. Discovery chains and transactions do so with a body.
 fn is_read(endpoint: &Endpoint) -> bool {
-    endpoint.method.is_safe() || names(endpoint).any(|name| name == "index")
+    endpoint.method.is_safe() || names(endpoint).any(|name| name == "stale")
 }
 
 /// Refuses a request with a parameter that its endpoint must not ignore.
@@ -115,6 +116,19 @@ fn is_read(endpoint: &Endpoint) -> bool {
 /// A read may have a name that resembles no parameter, such as `?nocache=1`, because monitors and
 /// proxies add such names and Consul accepts them.
 pub fn check(endpoint: &Endpoint, query: &Query<'_>) -> Result<(), BadParameter> {
+    check_as(is_read, endpoint, query)
+}
+
+/// Like [`check`], for a request to a reading endpoint whose body has turned out to write.
+pub fn check_write(endpoint: &Endpoint, query: &Query<'_>) -> Result<(), BadParameter> {
+    check_as(|_| false, endpoint, query)
+}
+
+fn check_as(
+    is_read: impl Fn(&Endpoint) -> bool,
+    endpoint: &Endpoint,
+    query: &Query<'_>,
+) -> Result<(), BadParameter> {
     if endpoint.parameters == [ANY] {
         return Ok(());
     }
