@@ -163,14 +163,36 @@ fn fencing_tokens_grow_in_each_restore_into_empty_servers() {
     server.wait_until_registered("n1");
     let snapshot = save(&server);
     server.request_with_retry("PUT", "/v1/snapshot", &snapshot);
-    assert!(fencing_token(&server) < 1000, "a cluster that knows all tokens skips no index");
+    assert!(fencing_token(&server) < 1000, "a cluster that knows all tokens skips none");
     for _ in 0..2 {
         let highest = (0..20).map(|_| fencing_token(&server)).max().expect("tokens");
         server.kill();
         server = restored(&snapshot, &["-node=n1"]);
         let next = fencing_token(&server);
         assert!(next > highest && next < 10_u64.pow(14), "{next} after {highest}");
+        let index = &server.get_json("/v1/kv/lock")[0]["ModifyIndex"];
+        assert!(index.as_u64().is_some_and(|it| it < 1000), "{index}");
     }
+}
+
+#[test]
+fn consul_lock_passes_fencing_tokens_and_not_indexes_after_a_restore() {
+    let lost = Agent::server(&Program::ours(), &["-node=lost"]);
+    lost.wait_until_registered("lost");
+    let server = restored(&save(&lost), &["-node=n1"]);
+    server.wait_until_registered("n1");
+    let client = client_of(&server);
+    let mut highest = fencing_token(&server);
+    for (agent, limit) in [(&server, 1), (&server, 2), (&client, 1), (&client, 2)] {
+        let (limit, prefix) = (format!("-n={limit}"), format!("jobs/{limit}"));
+        let output = agent.output_of(&["lock", &limit, &prefix, "echo $CONSUL_LOCK_FENCING_TOKEN"]);
+        let token: u64 = output.trim().parse().expect("a number");
+        assert!(token > highest, "{limit}: {token} after {highest}");
+        highest = token;
+    }
+    assert!(fencing_token(&server) > highest);
+    let index = server.get_json("/v1/kv/lock")[0]["ModifyIndex"].as_u64().expect("an index");
+    assert!(index < 1000, "{index}");
 }
 
 /// Runs `snapshot inspect -drill` on a snapshot, and checks that it leaves no files.

@@ -1,7 +1,8 @@
 //! Tests with the data directories and snapshots of releases, which all later versions must read.
 //!
 //! `NEW_FIXTURE=0.2` adds the data directory and snapshot of the current program to
-//! `tests/data/fixtures`. Existing ones never change.
+//! `tests/data/fixtures`. A feature level between releases has a name such as `level-17`. Existing
+//! fixtures never change.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -38,6 +39,32 @@ const REPLICATED: [&str; 12] = [
 ];
 /// Read of the agent's own files.
 const LOCAL: &str = "agent/service/web";
+/// Name under which the highest fencing token is recorded.
+const FENCING_TOKEN: &str = "fencing token";
+
+fn save(agent: &Agent) -> Vec<u8> {
+    agent.request_with_retry("GET", "/v1/snapshot", b"").body
+}
+
+fn restore(agent: &Agent, snapshot: &[u8]) {
+    agent.request_with_retry("PUT", "/v1/snapshot", snapshot);
+}
+
+/// Locks a key with the session of the fixture, and returns the fencing token.
+fn fencing_token(agent: &Agent, key: &str) -> u64 {
+    let sessions = agent.get_json("/v1/session/list");
+    let path = format!("/v1/kv/{key}?acquire={}", sessions[0]["ID"].as_str().unwrap());
+    let acquired = agent.request_with_retry("PUT", &path, b"");
+    acquired.header("X-Concord-Fencing-Token").unwrap().parse().unwrap()
+}
+
+/// Checks that the recorded holder keeps its fencing token, and that the next one is higher.
+fn assert_fencing_tokens(agent: &Agent, recorded: &Value) {
+    if let Some(highest) = recorded[FENCING_TOKEN].as_u64() {
+        assert_eq!(fencing_token(agent, "locked-in-the-log"), highest);
+        assert!(fencing_token(agent, "locked-later") > highest);
+    }
+}
 
 fn fixtures() -> PathBuf {
     Path::new("data/fixtures").canonicalize().expect("tests run in the directory of their package")
@@ -94,6 +121,11 @@ fn create(dir: &Path) {
             response => Err(response.text()),
         }
     });
+    // The first restore ends up in the Raft snapshot, and the second one stays in the log.
+    let other = Agent::server(&Program::ours(), &SETTINGS);
+    other.wait_until_registered("fixture");
+    restore(&agent, &save(&other));
+    agent.wait_until_registered("fixture");
     fill(&agent);
     eventually("a snapshot", TIMEOUT, || {
         agent.put_with_retry("/v1/kv/counter", "x");
@@ -104,13 +136,16 @@ fn create(dir: &Path) {
     agent.terminate();
     agent.restart();
     agent.wait_for_leader();
+    restore(&agent, &save(&agent));
     agent.put_with_retry("/v1/kv/only-in-the-log", "x");
+    let token = fencing_token(&agent, "locked-in-the-log");
     let reads = REPLICATED
         .iter()
         .chain(&[LOCAL])
         .map(|path| ((*path).to_owned(), agent.get_json(&format!("/v1/{path}"))));
-    let reads: serde_json::Map<String, Value> = reads.collect();
-    let snapshot = agent.request_with_retry("GET", "/v1/snapshot", b"").body;
+    let mut reads: serde_json::Map<String, Value> = reads.collect();
+    reads.insert(FENCING_TOKEN.to_owned(), token.into());
+    let snapshot = save(&agent);
     agent.kill();
     copy(&agent.data_dir(), &dir.join("data"));
     fs::write(dir.join("backup.snap"), snapshot).unwrap();
@@ -163,8 +198,10 @@ fn the_data_of_each_release_can_be_read() {
         assert_reads(&agent, &recorded, &[&REPLICATED[..], &[LOCAL]].concat());
         // This change is older than the Raft snapshot, so only the file of the history has it.
         let history = agent.get_json("/v1/history?kind=key&name=app/color");
-        assert_eq!(history["Entries"][0]["Name"], "app/color", "{history}");
+        let entries = history["Entries"].as_array().unwrap();
+        assert!(entries.iter().any(|it| it["Name"] == "app/color"), "{history}");
         agent.put_with_retry("/v1/kv/after", "x");
+        assert_fencing_tokens(&agent, &recorded);
         assert!(!agent.log().contains("damaged"), "{}", agent.log());
 
         let agent = Agent::server(&Program::ours(), &SETTINGS);
@@ -174,11 +211,8 @@ fn the_data_of_each_release_can_be_read() {
                 response => Err(response.text()),
             }
         });
-        agent.request_with_retry(
-            "PUT",
-            "/v1/snapshot",
-            &fs::read(release.join("backup.snap")).unwrap(),
-        );
+        restore(&agent, &fs::read(release.join("backup.snap")).unwrap());
         assert_reads(&agent, &recorded, &REPLICATED);
+        assert_fencing_tokens(&agent, &recorded);
     }
 }

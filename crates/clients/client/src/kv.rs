@@ -1,5 +1,6 @@
 //! `/v1/kv`.
 
+use std::convert::identity;
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
@@ -9,7 +10,7 @@ use serde::de::DeserializeOwned;
 
 use crate::error::Error;
 use crate::query::{QueryOptions, QueryResponse, Target};
-use crate::transport::{Client, Method, decode_response};
+use crate::transport::{Client, Method, Reply, decode_response};
 
 /// Number of rows in the first page of a list. Later pages adapt to the size of the rows.
 const PAGE_ROWS: usize = 16;
@@ -153,7 +154,22 @@ impl Client {
         options: &QueryOptions,
     ) -> Result<QueryResponse<Option<KvEntry>>, Error> {
         let found: QueryResponse<Vec<KvEntry>> = self.kv_rows(target(key), options).await?;
-        Ok(found.first())
+        Ok(found.first(identity))
+    }
+
+    /// Like [`Self::kv_get`], with the fencing token of the lock. Consul has none, so the
+    /// `ModifyIndex` takes its place.
+    pub(crate) async fn kv_get_lock(
+        &self,
+        key: &Key,
+        options: &QueryOptions,
+    ) -> Result<QueryResponse<Option<(KvEntry, u64)>>, Error> {
+        let (found, reply) = self.kv_page::<KvEntry>(target(key), options).await?;
+        let token = reply.header("x-concord-fencing-token").parse().ok();
+        Ok(found.first(|entry| {
+            let token = token.unwrap_or(entry.modify_index);
+            (entry, token)
+        }))
     }
 
     /// Returns an entry as of an index, or `None` if it did not exist. Not in Consul.
@@ -165,7 +181,7 @@ impl Client {
     ) -> Result<QueryResponse<Option<KvEntry>>, Error> {
         let found: QueryResponse<Vec<KvEntry>> =
             self.kv_rows(target(key).pair("at-index", &index.to_string()), options).await?;
-        Ok(found.first())
+        Ok(found.first(identity))
     }
 
     /// Returns all entries with a prefix, optionally as of an index, which Consul does not support.
@@ -349,7 +365,7 @@ impl Client {
         loop {
             let after = scan.rows.last().map(&name).unwrap_or_default();
             let page = to.clone().pair("limit", &limit.to_string()).optional("after", &after);
-            let (mut found, bytes) = match self.kv_page::<T>(page, options).await {
+            let (mut found, reply) = match self.kv_page::<T>(page, options).await {
                 Err(error) if error.is_too_large() && limit > 1 => {
                     limit /= 2;
                     continue;
@@ -370,7 +386,7 @@ impl Client {
                 }
                 _ => return Err(too_large),
             }
-            limit *= if bytes < PAGE_BYTES { 2 } else { 1 };
+            limit *= if reply.body.len() < PAGE_BYTES { 2 } else { 1 };
         }
     }
 
@@ -383,28 +399,28 @@ impl Client {
         Ok(self.kv_page(to, options).await?.0)
     }
 
-    /// Like [`Self::kv_rows`], and returns the size of the response in bytes.
+    /// Like [`Self::kv_rows`], and also returns the response.
     async fn kv_page<T: DeserializeOwned>(
         &self,
         to: Target,
         options: &QueryOptions,
-    ) -> Result<(QueryResponse<Vec<T>>, usize), Error> {
+    ) -> Result<(QueryResponse<Vec<T>>, Reply), Error> {
         let path = to.text();
         let mut reply = self.get(to, options).await?;
         if reply.status == 404 && reply.body.is_empty() {
             reply.status = 200;
             reply.body = Bytes::from_static(b"[]");
         }
-        let bytes = reply.body.len();
-        let found: QueryResponse<Option<Vec<T>>> = decode_response(&path, &reply.ok()?)?;
-        Ok((found.or_empty(), bytes))
+        let reply = reply.ok()?;
+        let found: QueryResponse<Option<Vec<T>>> = decode_response(&path, &reply)?;
+        Ok((found.or_empty(), reply))
     }
 }
 
 impl<T> QueryResponse<Vec<T>> {
-    fn first(self) -> QueryResponse<Option<T>> {
+    fn first<U>(self, convert: impl FnOnce(T) -> U) -> QueryResponse<Option<U>> {
         QueryResponse {
-            rows: self.rows.into_iter().next(),
+            rows: self.rows.into_iter().next().map(convert),
             is_filtered: self.is_filtered,
             index: self.index,
             known_leader: self.known_leader,

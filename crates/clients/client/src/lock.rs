@@ -236,11 +236,11 @@ impl Contender {
         let key = self.lock_key();
         let mut index = 0;
         loop {
-            let seen = self.client.kv_get(&key, &self.read_options(index, false)).await?;
-            if let Some(entry) = &seen.rows {
+            let seen = self.client.kv_get_lock(&key, &self.read_options(index, false)).await?;
+            if let Some((entry, fencing_token)) = &seen.rows {
                 check_lock(entry)?;
                 if entry.session == self.session {
-                    return Ok(entry.modify_index);
+                    return Ok(*fencing_token);
                 }
                 if !entry.session.is_empty() {
                     index = seen.index;
@@ -261,7 +261,7 @@ impl Contender {
 
     async fn acquire_slot(&self) -> Result<u64, LockError> {
         self.contenders(0, false).await?;
-        self.lock_own_key("").await?;
+        self.lock_own_key().await?;
         let mut index = 0;
         loop {
             let mut seen = self.contenders(index, false).await?;
@@ -271,6 +271,9 @@ impl Contender {
             let is_delayed = self.remove_ended(&mut seen).await?;
             index = 0;
             if (seen.list.holders.len() as u64) < self.options.limit {
+                // A new lock has a higher token than all holders in the list that was just read.
+                self.client.kv_delete(&self.own_key(), None, &self.options.datacenter).await?;
+                self.lock_own_key().await?;
                 seen.list.holders.insert(self.session.to_string(), true);
                 if self.write_holders(&seen.list, seen.modified).await? {
                     break;
@@ -281,16 +284,14 @@ impl Contender {
                 index = seen.index;
             }
         }
-        // Others change the list too, so only the own key has an index that no other holder gets.
-        self.lock_own_key("held").await?;
-        let own = self.client.kv_get(&self.own_key(), &self.read_options(0, true)).await?.rows;
-        let own = own.filter(|entry| entry.session == self.session);
-        own.map(|entry| entry.modify_index).ok_or(LockError::SessionLost)
+        let own = self.client.kv_get_lock(&self.own_key(), &self.read_options(0, true)).await?.rows;
+        let own = own.filter(|(entry, _)| entry.session == self.session);
+        own.map(|(_, fencing_token)| fencing_token).ok_or(LockError::SessionLost)
     }
 
-    async fn lock_own_key(&self, value: &'static str) -> Result<(), LockError> {
+    async fn lock_own_key(&self) -> Result<(), LockError> {
         let options = self.put_options(Condition::Acquire(self.session.clone()));
-        let is_locked = self.client.kv_put(&self.own_key(), value, &options).await?;
+        let is_locked = self.client.kv_put(&self.own_key(), "", &options).await?;
         if is_locked { Ok(()) } else { Err(LockError::SessionLost) }
     }
 

@@ -89,8 +89,7 @@ pub struct HeldLock {
     pub session: SessionId,
     /// Key.
     pub key: Key,
-    /// Raft index at which the lock was acquired. It increases with every acquisition, so it can be
-    /// used as a fencing token: reject requests of a holder whose token is lower than one already
-    /// seen.
+    /// Fencing token, which increases with every acquisition. After a restore, it can be higher than
+    /// all indexes.
     pub token: u64,
 }

@@ -14,6 +14,7 @@
 //! | 14 | a session can be bound to its own critical check; a restore records the lineage of the state; a copy of keys matches whole path segments |
 //! | 15 | deleted grants are recorded and stay deleted in a restore; a restore can keep tokens, raise the index to the clock, and begin a standby |
 //! | 16 | the key history can be read by time |
+//! | 17 | a restore raises only the fencing tokens to the clock, and no longer the index |
 //!
 //! A few commands have another effect at level 1: for example, revoked management tokens are not
 //! recorded yet. These rules must stay, because each log begins at level 1, and a replay must
@@ -56,8 +57,10 @@ impl Level {
     pub const REVOCATIONS: Self = Self(15);
     /// Level from which the key history records when each version ended.
     pub const KEY_HISTORY_TIMES: Self = Self(16);
+    /// Level from which fencing tokens can be higher than indexes.
+    pub const FENCING_OFFSET: Self = Self(17);
     /// Highest level of this program.
-    pub const SUPPORTED: Self = Self::KEY_HISTORY_TIMES;
+    pub const SUPPORTED: Self = Self::FENCING_OFFSET;
 
     /// Returns the level of an encoded command.
     #[must_use]

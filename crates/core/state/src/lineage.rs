@@ -62,11 +62,25 @@ impl Tables {
         node.is_some_and(|it| self.descends_from(earlier, &it.datacenter))
     }
 
+    /// Returns whether a restore or a migration has raised the index or the fencing tokens.
+    pub(crate) fn has_skipped(&self) -> bool {
+        self.restored.offset > 0 || self.fencing_offset > 0
+    }
+
     /// Returns whether this cluster is certain to have saved `snapshot` itself. It also descends from
-    /// the snapshots of others that it has restored, but such a restore has raised its indexes.
+    /// the snapshots of others that it has restored, but such a restore has raised its fencing tokens.
     pub(crate) fn has_written(&self, snapshot: &Self) -> bool {
-        (self.restored.offset == 0 || self.lineage.branch == snapshot.lineage.branch)
+        (!self.has_skipped() || self.lineage.branch == snapshot.lineage.branch)
             && self.descends_from_any(snapshot)
+    }
+
+    /// Returns whether the index `new` of this state was written after the index `old` of
+    /// `snapshot`. A write since the last restore can have the lower index if the snapshot is from
+    /// another branch. The fencing tokens show its order, because they carry the clock.
+    pub(crate) fn is_later_version(&self, new: u64, snapshot: &Self, old: u64) -> bool {
+        new > old
+            || (new >= self.restored.index
+                && self.fencing_token_at(new) > snapshot.fencing_token_at(snapshot.index))
     }
 
     /// Returns the lineage after this state is replaced by `snapshot` in the restore `id`.
@@ -80,5 +94,14 @@ impl Tables {
             }
         }
         Lineage { branch: id, known }
+    }
+}
+
+impl crate::View {
+    /// Returns whether the version of an object with the `ModifyIndex` `new` is later than its
+    /// version `old` in `snapshot`.
+    #[must_use]
+    pub fn is_later_version(&self, new: u64, snapshot: &Self, old: u64) -> bool {
+        self.tables.is_later_version(new, &snapshot.tables, old)
     }
 }

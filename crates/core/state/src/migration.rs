@@ -258,6 +258,7 @@ fn update(
     if !has_exact_indexes {
         tables.restored.index = source_index;
     }
+    tables.fencing_offset = old.fencing_offset;
     tables.data_ids = Arc::clone(&old.data_ids);
     tables.lineage = Arc::clone(&old.lineage);
     tables.acl.server_secret.clone_from(&old.acl.server_secret);

@@ -10,7 +10,7 @@ pub enum Outcome {
     Bool(bool),
     /// The session acquired the lock, or already held it.
     Locked {
-        /// Raft index at which the session acquired the lock (the fencing token).
+        /// Fencing token of the session for this lock.
         token: u64,
     },
     /// The command, or this part of a batch, was rejected and changed nothing. The text is the

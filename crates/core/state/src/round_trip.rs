@@ -88,6 +88,7 @@ fn dump(tables: &Tables) -> Vec<Dumped> {
         autopilot,
         data_ids,
         restored,
+        fencing_offset,
         lineage,
         migration: _, // No command of these tests begins one; `migration` has its own.
         standby: _,   // The integration tests of restores cover it.
@@ -133,7 +134,7 @@ fn dump(tables: &Tables) -> Vec<Dumped> {
         ("index", format!("{index} at level {level}")),
         ("autopilot", some(autopilot, autopilot.is_some())),
         ("data_ids", some(data_ids, !data_ids.is_empty())),
-        ("restored", some(&(restored, lineage), restored.index > 0)),
+        ("restored", some(&(restored, fencing_offset, lineage), restored.index > 0)),
         ("staged", some(staged, staged.is_some())),
         ("nodes", tree(nodes)),
         ("node_ids", tree(node_ids)),

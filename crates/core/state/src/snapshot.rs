@@ -68,6 +68,7 @@ const PEERING: u8 = 70;
 const IMPORTED_SERVICE: u8 = 72;
 const MIGRATION: u8 = 82;
 const STANDBY: u8 = 84;
+const FENCING_OFFSET: u8 = 85;
 // Programs that know no levels can skip these, because level 2 adds no data of users.
 const LEVEL: u8 = IGNORABLE | 80;
 const DATA_IDS: u8 = IGNORABLE | 81;
@@ -260,6 +261,9 @@ impl Snapshot {
         }
         if let Some(standby) = &self.tables.standby {
             out.record(STANDBY, standby)?;
+        }
+        if self.tables.fencing_offset > 0 {
+            out.record(FENCING_OFFSET, &self.tables.fencing_offset)?;
         }
         for node in self.tables.nodes.iter() {
             out.record(NODE, node)?;
@@ -517,6 +521,7 @@ fn name(kind: u8) -> Option<&'static str> {
         RESTORED => "Restored",
         MIGRATION => "Migration",
         STANDBY => "Standby",
+        FENCING_OFFSET => "Fencing offset",
         SESSION => "Session",
         HELD_LOCK => "Held lock",
         LOCK_DELAY => "Lock delay",
@@ -583,6 +588,7 @@ pub(crate) fn read_record(
         RESTORED => draft.tables.restored = decode(body).map_err(malformed)?,
         MIGRATION => draft.tables.migration = Some(decode(body).map_err(malformed)?),
         STANDBY => draft.tables.standby = Some(decode(body).map_err(malformed)?),
+        FENCING_OFFSET => draft.tables.fencing_offset = decode(body).map_err(malformed)?,
         STAGED => {
             let StagedRecord { id, bytes } = decode(body).map_err(malformed)?;
             let staged = draft

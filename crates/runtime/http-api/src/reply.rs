@@ -205,7 +205,7 @@ impl Reply {
         self
     }
 
-    /// Adds the index at which the lock was acquired, for use as a fencing token.
+    /// Adds the fencing token of a lock.
     #[must_use]
     pub fn with_fencing_token(self, token: u64) -> Self {
         self.with_header(FENCING_TOKEN, HeaderValue::from(token))

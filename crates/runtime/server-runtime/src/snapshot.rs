@@ -161,7 +161,9 @@ pub(crate) async fn replace_state(
     let id = opened.meta.id;
     let index = opened.state.index();
     let state = opened.state.with_bootstrap(raft.reader().load().acl_bootstrap_index());
-    let (plan, report) = if raft.supports(Level::REVOCATIONS).await {
+    // Asking for the level raises it if the last server has just been upgraded.
+    let keeps_indexes = raft.supports(Level::FENCING_OFFSET).await;
+    let (plan, report) = if keeps_indexes || raft.supports(Level::REVOCATIONS).await {
         let (live, state) = (raft.reader().view(), state.clone());
         let savers = opened.meta.configuration.servers;
         let planned = thread.run(move || planner.plan(&live, &state, &savers)).await;

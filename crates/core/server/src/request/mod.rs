@@ -596,8 +596,7 @@ pub enum Response {
     Done,
     /// Response to a key change that acquired or kept a lock.
     Locked {
-        /// Raft index at which the session acquired the lock. It increases each time the lock is
-        /// acquired.
+        /// Number that increases with each new holder of the lock.
         fencing_token: u64,
     },
     /// Response to [`Cluster::RenewSession`]; `None` if the session does not exist.

@@ -55,7 +55,8 @@ fn lock(draft: &mut Draft, index: u64, change: KvChange) -> Outcome {
     }
     if !is_held {
         draft.tables.lock_delays.remove(&change.key, &mut draft.changes);
-        draft.hold(HeldLock { session: session.clone(), key: change.key.clone(), token: index });
+        let token = draft.tables.fencing_token_at(index);
+        draft.hold(HeldLock { session: session.clone(), key: change.key.clone(), token });
     }
     let lock_index = existing.as_ref().map_or(0, |entry| entry.lock_index) + u64::from(!is_held);
     let entry = KvEntry { lock_index, session, ..draft.written(index, change) };

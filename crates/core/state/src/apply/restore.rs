@@ -82,10 +82,7 @@ fn replace(
     } else {
         Arc::default()
     };
-    // Later indexes must be higher than all indexes in the snapshot and in the previous
-    // state.
-    let lowest = plan.map_or(0, |plan| index_min(&draft.tables, &restored.tables, plan));
-    let next = index.max(restored.tables.index + 1).max(lowest);
+    let (next, token) = next_index_and_token(index, &draft.tables, &restored.tables, plan);
     match plan {
         Some(plan) => drop(follow_plan(&mut restored, next, &draft.tables, plan)),
         None => restored.keep_revocations(&draft.tables),
@@ -97,6 +94,7 @@ fn replace(
     tables.restored.index = next;
     tables.restored.id = (draft.tables.level >= Level::BASELINE).then_some(id);
     tables.index = next;
+    tables.fencing_offset = token - next;
     tables.staged = None;
     tables.level = draft.tables.level;
     tables.migration = draft.tables.migration;
@@ -127,17 +125,33 @@ fn replace(
     draft.allocate_configured_virtual_ips(next);
 }
 
-/// Returns the lowest index after a restore, which exceeds all fencing tokens of lost servers.
+/// Returns the index and the fencing token with which the cluster continues after a restore at
+/// `index`. Both are higher than all those in the snapshot and in the previous state.
+fn next_index_and_token(
+    index: u64,
+    live: &Tables,
+    snapshot: &Tables,
+    plan: Option<&RestorePlan>,
+) -> (u64, u64) {
+    let next = index.max(snapshot.index + 1);
+    let token = (live.fencing_token_at(index))
+        .max(snapshot.fencing_token_at(snapshot.index + 1))
+        .max(plan.map_or(0, |plan| token_min(live, snapshot, plan)));
+    // At lower levels, a fencing token is an index.
+    (if live.level >= Level::FENCING_OFFSET { next } else { token }, token)
+}
+
+/// Returns a fencing token that exceeds all those of lost servers.
 ///
 /// Only the clock is left of these servers. No cluster sustains 100,000 writes per second, so its
-/// index never passes that many ticks since 2025. Until 2056, they have at most 14 digits, which
+/// tokens never pass that many ticks since 2025. Until 2056, they have at most 14 digits, which
 /// Lua still prints without an exponent. A cluster that has written the snapshot, and has never
-/// skipped an index, knows all tokens.
-fn index_min(live: &Tables, snapshot: &Tables, plan: &RestorePlan) -> u64 {
+/// skipped a token, knows all tokens.
+fn token_min(live: &Tables, snapshot: &Tables, plan: &RestorePlan) -> u64 {
     const START_NANOS: u64 = 1_735_689_600_000_000_000;
     const TICK_NANOS: u64 = 10_000;
     let ticks = plan.time.0.saturating_sub(START_NANOS) / TICK_NANOS;
-    if live.restored.offset == 0 && live.has_written(snapshot) { 0 } else { ticks }
+    if !live.has_skipped() && live.has_written(snapshot) { 0 } else { ticks }
 }
 
 /// Adjusts a snapshot that replaces the state `live` at `index`. Returns the grants that were revoked

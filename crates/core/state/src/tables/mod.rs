@@ -72,6 +72,10 @@ pub(crate) struct Tables {
     pub(crate) data_ids: Arc<BTreeMap<String, DataId>>,
     /// Effect of restores on indexes.
     pub(crate) restored: Restored,
+    /// Difference between a fencing token and the index at which its lock is acquired. Restores
+    /// raise it instead of the index, which some clients of Consul keep in 32 bits. Archives
+    /// contain it.
+    pub(crate) fencing_offset: u64,
     /// Earlier states that this cluster has known.
     pub(crate) lineage: Arc<Lineage>,
     /// Migration from Consul, if this cluster began with one.

@@ -66,19 +66,6 @@ fn links(grant: Grant<'_>) -> BTreeSet<Link<'_>> {
         .collect()
 }
 
-/// Returns whether `new` is a later version of the token or role `old`.
-fn is_later(old: Grant<'_>, new: Grant<'_>) -> bool {
-    match (old, new) {
-        (Grant::Token(old), Grant::Token(new)) => {
-            // Each cluster has its own anonymous token.
-            (&old.accessor_id, old.create_time) == (&new.accessor_id, new.create_time)
-                && old.modify_index < new.modify_index
-        }
-        (Grant::Role(old), Grant::Role(new)) => old.modify_index < new.modify_index,
-        _ => false,
-    }
-}
-
 /// Returns whether a policy may have a `deny` rule. The state cannot parse rules.
 fn may_deny(policy: &AclPolicy) -> bool {
     policy.rules.to_lowercase().contains("\"deny\"")
@@ -105,11 +92,31 @@ impl Tables {
             || created(self).is_some_and(|it| Some(it) == created(snapshot))
     }
 
+    /// Returns whether this state has written `index` after `snapshot` was saved.
+    fn is_after(&self, index: u64, snapshot: &Self) -> bool {
+        self.is_later_version(index, snapshot, snapshot.index)
+    }
+
+    /// Returns whether `new` is a later version of the token or role `old` in `snapshot`.
+    fn is_later_grant(&self, new: Grant<'_>, snapshot: &Self, old: Grant<'_>) -> bool {
+        match (old, new) {
+            (Grant::Token(old), Grant::Token(new)) => {
+                // Each cluster has its own anonymous token.
+                (&old.accessor_id, old.create_time) == (&new.accessor_id, new.create_time)
+                    && self.is_later_version(new.modify_index, snapshot, old.modify_index)
+            }
+            (Grant::Role(old), Grant::Role(new)) => {
+                self.is_later_version(new.modify_index, snapshot, old.modify_index)
+            }
+            _ => false,
+        }
+    }
+
     /// Returns the grants of `snapshot` that this state has revoked.
     fn revoked_in<'a>(&'a self, snapshot: &'a Self) -> Vec<Revoked<'a>> {
         // Without a complete record, each grant that is gone counts as revoked.
         let is_incomplete =
-            snapshot.index < self.revocations_forgotten() && self.has_origin_of(snapshot);
+            self.is_after(self.revocations_forgotten(), snapshot) && self.has_origin_of(snapshot);
         let sources = self.sources_by_pair();
         let revoked = snapshot.grants().filter_map(|grant| {
             let current = match grant {
@@ -128,7 +135,7 @@ impl Tables {
                     narrows(old, new) && is_recorded()
                 }
                 (_, Some(new)) => {
-                    is_later(grant, new)
+                    self.is_later_grant(new, snapshot, grant)
                         && (snapshot.has_lost_link(grant, new)
                             || self.has_gained_denial(grant, new))
                 }
@@ -152,7 +159,7 @@ impl Tables {
         let saved = snapshot.sources_by_pair();
         let intentions = self.sources_by_pair().into_iter().filter(|(pair, (entry, new))| {
             // An entry that an earlier restore has brought back has its old index.
-            entry.modify_index > snapshot.index
+            self.is_after(entry.modify_index, snapshot)
                 && adds_denial(saved.get(pair).map(|(_, old)| *old), new)
         });
         (policies.map(|it| Grant::Policy(it)))

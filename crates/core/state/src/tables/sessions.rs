@@ -34,8 +34,12 @@ impl Tables {
         self.sessions.get(&key([id]))
     }
 
-    /// Returns the Raft index at which the current holder of an entry acquired the lock; 0 if it is
-    /// not locked.
+    /// Returns the fencing token for a lock that is acquired at `index`.
+    pub(crate) fn fencing_token_at(&self, index: u64) -> u64 {
+        index.saturating_add(self.fencing_offset)
+    }
+
+    /// Returns the fencing token of the current holder of an entry; 0 if it is not locked.
     pub(crate) fn fencing_token(&self, entry: &KvEntry) -> u64 {
         if entry.session.is_empty() {
             return 0;

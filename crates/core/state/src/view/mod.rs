@@ -456,8 +456,7 @@ impl View {
         Watches::one(self.tables.expiries.watch_prefix(&[]))
     }
 
-    /// Returns the fencing token of an entry in this view: the Raft index at which its lock was
-    /// acquired, or 0 if it is not locked.
+    /// Returns the fencing token of an entry in this view; 0 if it is not locked.
     #[must_use]
     pub fn fencing_token(&self, entry: &KvEntry) -> u64 {
         self.tables.fencing_token(entry)

@@ -2,6 +2,7 @@
 
 mod commands;
 mod expiry;
+mod fencing;
 mod history;
 mod restore;
 mod revocations;

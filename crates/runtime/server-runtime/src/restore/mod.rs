@@ -51,8 +51,8 @@ impl Planner {
         self.options.revives && self.options.agent_tokens != AgentTokens::Keep
     }
 
-    /// Returns whether `new` is a later version of a policy that takes away some access. Rules that
-    /// cannot be compared count as narrowed.
+    /// Returns whether the version `new` of a policy takes away some access. Rules that cannot be
+    /// compared count as narrowed.
     fn was_narrowed(&self, old: &AclPolicy, new: &AclPolicy) -> bool {
         let parse = |policy: &AclPolicy| {
             let rules = Rules::parse(&policy.rules, Syntax::Current).ok()?;
@@ -62,8 +62,7 @@ impl Planner {
         let loses_datacenter = !new.datacenters.is_empty()
             && (old.datacenters.is_empty()
                 || old.datacenters.iter().any(|it| !new.datacenters.contains(it)));
-        old.modify_index < new.modify_index
-            && (loses_datacenter || (old.rules != new.rules && narrows()))
+        loses_datacenter || (old.rules != new.rules && narrows())
     }
 
     /// Returns the plan for replacing `live` with `snapshot`, and its effects. This can take seconds.
@@ -78,9 +77,12 @@ impl Planner {
         let has_saved =
             |it: &model::RaftServer| savers.iter().any(|other| other.id == it.id.as_str());
         let saved = snapshot.view();
-        let narrowed = live
-            .acl_policies()
-            .filter(|new| saved.acl_policy(&new.id).is_some_and(|old| self.was_narrowed(old, new)));
+        let narrowed = live.acl_policies().filter(|new| {
+            saved.acl_policy(&new.id).is_some_and(|old| {
+                live.is_later_version(new.modify_index, &saved, old.modify_index)
+                    && self.was_narrowed(old, new)
+            })
+        });
         let mut plan = RestorePlan {
             revives: self.options.revives,
             kept_tokens: Vec::new(),
