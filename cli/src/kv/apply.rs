@@ -9,7 +9,7 @@ use std::io::IsTerminal as _;
 use anyhow::{Context as _, Result, bail};
 use client::{Client, KvAction, QueryOptions};
 use model::history::CAUSE_HEADER;
-use model::{Key, KvEntry, Timestamp};
+use model::{KvEntry, Timestamp};
 
 use super::batches::{BATCH_BYTES, Refusal, Writer, is_denied, total_size};
 use super::plan::{Goal, Pair, Plan, Source, some_of};
@@ -58,16 +58,13 @@ pub(super) const SPLIT: Flag = Flag::new(
     "Use several transactions if one is too small. Readers can then see a part of the change.",
 );
 
-/// Returns the prefix of the keys in the folder that an argument names.
-pub(super) fn folder(argument: &str) -> Result<Key> {
+/// Returns the prefix of the folder that an argument names, for [`super::name::resolve`].
+pub(super) fn folder(argument: &str) -> Result<String> {
     // An unset variable in a script must not mean all keys.
     if argument.is_empty() {
         bail!("Error! PREFIX is empty; for all keys, pass /");
     }
-    Ok(match argument.trim_matches('/') {
-        "" => Key::default(),
-        name => Key::from(format!("{name}/").as_str()),
-    })
+    Ok(format!("{}/", argument.trim_end_matches('/')))
 }
 
 /// Gives a folder the contents of a goal.

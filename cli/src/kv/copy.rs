@@ -3,6 +3,7 @@
 use anyhow::{Context as _, anyhow, bail};
 use model::KvCopy;
 
+use super::name::{self, LITERAL, Scope};
 use crate::command::{Command, DATACENTER, Outcome, Report, Run, SharedFlags};
 use crate::connect::with_agent;
 use crate::flags::{Flag, Parsed, ValueKind};
@@ -20,7 +21,7 @@ pub const COMMAND: Command = Command {
             that would replace another value, it fails and changes nothing. Locks are not \
             copied.\n\n    \
             $ consul kv copy web web-backup",
-    flags: &[OVERWRITE],
+    flags: &[LITERAL, OVERWRITE],
     shared: SharedFlags::HttpAndServer,
     run: Run::Once(|parsed| run(parsed, false)),
 };
@@ -41,7 +42,7 @@ fn run(parsed: &Parsed, is_move: bool) -> Outcome {
     let (from, to) = match parsed.args.as_slice() {
         // An unset variable in a script must not mean all keys.
         [from, _] if from.is_empty() => bail!("Error! SRC is empty; for all keys, pass /"),
-        [from, to] => (super::key(from), to),
+        [from, to] => (from, to),
         [] | [_] => bail!("Error! Missing SRC and DST arguments"),
         more => bail!("Error! {}", too_many("2", more.len())),
     };
@@ -49,9 +50,10 @@ fn run(parsed: &Parsed, is_move: bool) -> Outcome {
     let to = super::key_to_write(to).with_context(|| format!("Error! Did not {verb} keys"))?;
     let datacenter = parsed.value(DATACENTER).unwrap_or_default();
     let overwrites = parsed.is_set(OVERWRITE);
-    let copy = KvCopy { from, to, is_move, overwrites, ..KvCopy::default() };
-    let KvCopy { from, to, .. } = &copy;
     with_agent(parsed, async |client| {
+        let from = name::resolve(&client, parsed, from, Scope::Tree).await?;
+        let copy = KvCopy { from, to, is_move, overwrites, ..KvCopy::default() };
+        let KvCopy { from, to, .. } = &copy;
         let result = client.kv_copy(&copy, datacenter).await;
         if result.with_context(|| format!("Error! Did not {verb} keys"))? {
             Ok(Report::line(format!("Success! {done} keys with prefix: {from} to: {to}")))

@@ -2,6 +2,7 @@
 
 use anyhow::{Context as _, anyhow, bail};
 
+use super::name::{self, LITERAL, Scope};
 use crate::command::{Command, DATACENTER, Outcome, Report, Run, SharedFlags};
 use crate::connect::with_agent;
 use crate::flags::{Flag, Parsed, ValueKind};
@@ -23,7 +24,7 @@ pub const COMMAND: Command = Command {
     synopsis: "Removes data from the KV store",
     usage: "[options] KEY_OR_PREFIX",
     about: "Deletes a key. With -recurse, it deletes all keys with the given prefix.",
-    flags: &[CAS, MODIFY_INDEX, RECURSE],
+    flags: &[CAS, LITERAL, MODIFY_INDEX, RECURSE],
     shared: SharedFlags::HttpAndServer,
     run: Run::Once(run),
 };
@@ -39,7 +40,6 @@ fn run(parsed: &Parsed) -> Outcome {
     if argument.is_empty() && !recurse {
         bail!("Error! Missing KEY argument");
     }
-    let key = super::key(argument);
     let index = match (cas, parsed.uint(MODIFY_INDEX)) {
         (true, None | Some(0)) => {
             bail!("Must specify -modify-index with -cas!");
@@ -53,6 +53,8 @@ fn run(parsed: &Parsed) -> Outcome {
     }
     let datacenter = parsed.value(DATACENTER).unwrap_or_default();
     with_agent(parsed, async |client| {
+        let scope = if recurse { Scope::Prefix } else { Scope::Key };
+        let key = name::resolve(&client, parsed, argument, scope).await?;
         if recurse {
             let done = client.kv_delete_tree(&key, datacenter).await;
             let failed = || format!("Error! Did not delete prefix {key}");

@@ -8,6 +8,7 @@ use client::{Client, QueryOptions};
 use model::{Key, KvEntry};
 use serde_json::{Value, json};
 
+use super::name::{self, LITERAL, Scope};
 use super::{QUERY_FAILED, visibility};
 use crate::command::{Command, Outcome, Report, Run, SharedFlags};
 use crate::connect::{query_options, with_agent};
@@ -32,7 +33,7 @@ pub const COMMAND: Command = Command {
     about: "Prints all entries with the given prefix, in the JSON format that `consul kv import` \
             reads. Without PREFIX, it prints every entry. It fails if the token cannot read all \
             of them.",
-    flags: &[FORMAT_OF_JSON, PARTIAL],
+    flags: &[FORMAT_OF_JSON, LITERAL, PARTIAL],
     shared: SharedFlags::HttpAndServer,
     run: Run::Once(run),
 };
@@ -43,8 +44,9 @@ fn run(parsed: &Parsed) -> Outcome {
         [prefix] => prefix,
         more => bail!(too_many("1", more.len())),
     };
-    let (prefix, options) = (super::key(prefix), query_options(parsed));
+    let options = query_options(parsed);
     with_agent(parsed, async |client| {
+        let prefix = name::resolve(&client, parsed, prefix, Scope::Prefix).await?;
         let mut found = client.kv_scan(&prefix, None, &options).await.context(QUERY_FAILED)?;
         for _ in 1..SCANS_MAX {
             if found.is_mixed {

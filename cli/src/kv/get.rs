@@ -3,8 +3,9 @@
 use anyhow::{Context as _, bail};
 use base64::Engine as _;
 use client::Client;
-use model::{KvEntry, printable};
+use model::{Key, KvEntry, printable};
 
+use super::name::{self, LITERAL, Scope};
 use crate::command::{Command, Outcome, Report, Run, SharedFlags};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
@@ -40,7 +41,7 @@ pub const COMMAND: Command = Command {
     about: "Prints the value of a key. With -recurse or -keys, it lists all entries or keys with \
             the given prefix, or all of them if you omit the prefix. With -format=json, values \
             are in base64.",
-    flags: &[AT_INDEX, BASE64, DETAILED, FORMAT, KEYS, RECURSE, SEPARATOR],
+    flags: &[AT_INDEX, BASE64, DETAILED, FORMAT, KEYS, LITERAL, RECURSE, SEPARATOR],
     shared: SharedFlags::HttpAndServer,
     run: Run::Once(run),
 };
@@ -58,27 +59,30 @@ fn run(parsed: &Parsed) -> Outcome {
     if parsed.is_set(KEYS) && parsed.uint(AT_INDEX).is_some() {
         bail!("Error! -at-index does not go together with -keys");
     }
-    with_agent(parsed, async |client| match (parsed.is_set(KEYS), parsed.is_set(RECURSE)) {
-        (true, _) => keys(&client, parsed, argument).await,
-        (false, true) => recurse(&client, parsed, argument).await,
-        (false, false) => one(&client, parsed, argument).await,
+    with_agent(parsed, async |client| {
+        let scope = if is_list { Scope::Prefix } else { Scope::Key };
+        let key = name::resolve(&client, parsed, argument, scope).await?;
+        match (parsed.is_set(KEYS), parsed.is_set(RECURSE)) {
+            (true, _) => keys(&client, parsed, &key).await,
+            (false, true) => recurse(&client, parsed, &key).await,
+            (false, false) => one(&client, parsed, &key).await,
+        }
     })
 }
 
-async fn keys(client: &Client, parsed: &Parsed, prefix: &str) -> Outcome {
+async fn keys(client: &Client, parsed: &Parsed, prefix: &Key) -> Outcome {
     let separator =
         parsed.value(SEPARATOR).unwrap_or(if parsed.is_set(RECURSE) { "" } else { "/" });
     let found = client
-        .kv_scan_keys(&super::key(prefix), separator, &query_options(parsed))
+        .kv_scan_keys(prefix, separator, &query_options(parsed))
         .await
         .context("Error querying Consul agent")?;
     Report { err: notes(&found), ..Report::lines(&found.rows) }.or_json(parsed, &found.rows)
 }
 
-async fn recurse(client: &Client, parsed: &Parsed, prefix: &str) -> Outcome {
-    let prefix = super::key(prefix);
+async fn recurse(client: &Client, parsed: &Parsed, prefix: &Key) -> Outcome {
     let options = query_options(parsed);
-    let found = client.kv_scan(&prefix, parsed.uint(AT_INDEX), &options).await;
+    let found = client.kv_scan(prefix, parsed.uint(AT_INDEX), &options).await;
     let found = found.context("Error querying Consul agent")?;
     if is_json(parsed)? {
         let report = Report { err: notes(&found), ..Report::default() };
@@ -101,12 +105,11 @@ async fn recurse(client: &Client, parsed: &Parsed, prefix: &str) -> Outcome {
     Ok(Report { out, is_raw: true, err: notes(&found), ..Report::default() })
 }
 
-async fn one(client: &Client, parsed: &Parsed, argument: &str) -> Outcome {
-    let key = super::key(argument);
+async fn one(client: &Client, parsed: &Parsed, key: &Key) -> Outcome {
     let options = query_options(parsed);
     let found = match parsed.uint(AT_INDEX) {
-        Some(index) => client.kv_get_at(&key, index, &options).await,
-        None => client.kv_get(&key, &options).await,
+        Some(index) => client.kv_get_at(key, index, &options).await,
+        None => client.kv_get(key, &options).await,
     };
     let found = found.context("Error querying Consul agent")?;
     let Some(row) = found.rows else {

@@ -6,6 +6,7 @@ use client::KvPast;
 use model::TimedKvEntry;
 use serde::Serialize;
 
+use super::name::{self, LITERAL, Scope};
 use crate::command::{Command, Outcome, Report, Run, SharedFlags};
 use crate::connect::{query_options, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
@@ -21,7 +22,7 @@ pub const COMMAND: Command = Command {
     usage: "[options] KEY",
     about: "Lists the current and past versions of a key, newest first. Servers only keep past versions if \
             limits.kv_history_versions is set.",
-    flags: &[BASE64, FORMAT],
+    flags: &[BASE64, FORMAT, LITERAL],
     shared: SharedFlags::HttpAndServer,
     run: Run::Once(run),
 };
@@ -29,10 +30,11 @@ pub const COMMAND: Command = Command {
 fn run(parsed: &Parsed) -> Outcome {
     let key = match parsed.args.as_slice() {
         [] => bail!("Error! Missing KEY argument"),
-        [key] => super::key(key),
+        [key] => key,
         more => bail!(too_many("1", more.len())),
     };
     with_agent(parsed, async |client| {
+        let key = name::resolve(&client, parsed, key, Scope::Key).await?;
         let found = client.kv_history(&key, &query_options(parsed)).await;
         let found = found.context("Error querying Consul agent")?;
         if found.rows.is_empty() {

@@ -10,6 +10,7 @@ pub mod export;
 pub mod get;
 pub mod history;
 pub mod import;
+pub(crate) mod name;
 mod plan;
 pub mod put;
 pub mod rollback;
@@ -42,18 +43,13 @@ fn now() -> Timestamp {
     Timestamp(0).plus(UNIX_EPOCH.elapsed().unwrap_or_default())
 }
 
-/// Returns the key for a write. A leading slash is an error, because no key starts with one.
+/// Returns the key for a write. As in Consul, a leading slash is an error.
 fn key_to_write(argument: &str) -> Result<Key> {
     if argument.starts_with('/') {
         Err(anyhow!("Invalid key. Key must not begin with a '/': {argument}"))
     } else {
         Ok(Key::from(argument))
     }
-}
-
-/// Returns the key for a read, without a leading slash.
-fn key(argument: &str) -> Key {
-    Key::from(argument.strip_prefix('/').unwrap_or(argument))
 }
 
 /// Returns the text for the standard error after a list was read.

@@ -4,6 +4,7 @@ use anyhow::{Context as _, bail};
 use model::history::parse_time;
 
 use super::apply::{self, DRY_RUN, FORCE, PLAN, SHOW_VALUES, SKIP_LOCKED, SPLIT};
+use super::name::{self, LITERAL, Scope};
 use super::plan::{Goal, Source};
 use crate::command::{Command, Outcome, Run, SharedFlags};
 use crate::connect::{query_options, with_agent};
@@ -29,7 +30,7 @@ pub const COMMAND: Command = Command {
             times of changes.\n\n    \
             $ consul kv rollback -to=10m -dry-run shop\n    \
             $ consul kv rollback -to=2027-01-31T12:00:00Z shop",
-    flags: &[DRY_RUN, FORCE, PLAN, SHOW_VALUES, SKIP_LOCKED, SPLIT, TO],
+    flags: &[DRY_RUN, FORCE, LITERAL, PLAN, SHOW_VALUES, SKIP_LOCKED, SPLIT, TO],
     shared: SharedFlags::HttpAndServer,
     run: Run::Once(run),
 };
@@ -47,6 +48,7 @@ fn run(parsed: &Parsed) -> Outcome {
         bail!("Error! -to is in the future: it is now {}", now.whole_milliseconds().to_rfc3339());
     }
     with_agent(parsed, async |client| {
+        let folder = name::resolve(&client, parsed, &folder, Scope::Prefix).await?;
         let found = client.kv_scan_at_time(&folder, time, &query_options(parsed)).await;
         let entries =
             found.context("Error! Nothing was changed: cannot read the earlier values")?;

@@ -7,6 +7,7 @@ use model::{Blob, Key, KvEntry};
 
 use super::apply::{self, DRY_RUN, FORCE, PLAN, SHOW_VALUES, SKIP_LOCKED, SPLIT};
 use super::directory;
+use super::name::{self, LITERAL, Scope};
 use super::plan::{Goal, Source, some_of};
 use crate::command::{Command, Outcome, Run, SharedFlags};
 use crate::connect::with_agent;
@@ -27,7 +28,7 @@ pub const COMMAND: Command = Command {
             else changes one of the keys meanwhile, nothing is written.\n\n    \
             $ consul kv sync -prune -dry-run config shop\n    \
             $ consul kv sync -prune config shop",
-    flags: &[DRY_RUN, FORCE, PLAN, PRUNE, SHOW_VALUES, SKIP_LOCKED, SPLIT],
+    flags: &[DRY_RUN, FORCE, LITERAL, PLAN, PRUNE, SHOW_VALUES, SKIP_LOCKED, SPLIT],
     shared: SharedFlags::HttpAndServer,
     run: Run::Once(run),
 };
@@ -45,12 +46,15 @@ fn run(parsed: &Parsed) -> Outcome {
     if found.files.is_empty() && !parsed.is_set(FORCE) {
         bail!("Error! Nothing was changed: {dir} has no files; check the path, or pass -force");
     }
-    let entry = |(path, value): (String, Vec<u8>)| KvEntry {
-        key: Key::new([folder.as_bytes(), path.as_bytes()].concat()),
-        value: Blob::new(value),
-        ..KvEntry::default()
-    };
-    let entries = found.files.into_iter().map(entry).collect();
-    let goal = Goal { folder, source: Source::Files { prunes: parsed.is_set(PRUNE) }, entries };
-    with_agent(parsed, async |client| Box::pin(apply::run(client, parsed, &goal)).await)
+    with_agent(parsed, async |client| {
+        let folder = name::resolve(&client, parsed, &folder, Scope::Prefix).await?;
+        let entry = |(path, value): (String, Vec<u8>)| KvEntry {
+            key: Key::new([folder.as_bytes(), path.as_bytes()].concat()),
+            value: Blob::new(value),
+            ..KvEntry::default()
+        };
+        let entries = found.files.into_iter().map(entry).collect();
+        let goal = Goal { folder, source: Source::Files { prunes: parsed.is_set(PRUNE) }, entries };
+        Box::pin(apply::run(client, parsed, &goal)).await
+    })
 }

@@ -12,6 +12,7 @@ use state::limits::LOCK_DELAY_MAX_NANOS;
 use crate::advice::Visibility;
 use crate::connect::query_options;
 use crate::flags::Parsed;
+use crate::kv::name::{Scope, resolve};
 
 /// Length of the shortest part of an ID that selects a session. A shorter text, such as `db`, is
 /// more likely a mistyped name.
@@ -75,7 +76,8 @@ impl Holders {
     ) -> Result<Self> {
         let options = query_options(parsed);
         let visibility = Visibility::of(client, parsed).await;
-        let (entries, locks_note) = match client.kv_locked(&prefix.into(), &options).await {
+        let prefix = resolve(client, parsed, prefix, Scope::Prefix).await?;
+        let (entries, locks_note) = match client.kv_locked(&prefix, &options).await {
             Ok(found) => {
                 (found.rows, visibility.note(found.is_filtered, "locks", "key:read for their keys"))
             }
@@ -144,7 +146,8 @@ impl Selector<'_> {
 /// Returns the session that has locked `key`, or else the key of `consul lock` below it.
 async fn holder_of(client: &Client, parsed: &Parsed, key: &str) -> Result<SessionId> {
     for name in [key.to_owned(), format!("{}/.lock", key.trim_end_matches('/'))] {
-        let found = client.kv_get(&name.as_str().into(), &query_options(parsed)).await;
+        let name = resolve(client, parsed, &name, Scope::Key).await?;
+        let found = client.kv_get(&name, &query_options(parsed)).await;
         let entry = found.context("Error reading the key")?.rows;
         if let Some(entry) = entry.filter(|entry| !entry.session.is_empty()) {
             return Ok(entry.session);

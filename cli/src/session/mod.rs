@@ -11,6 +11,7 @@ use self::holders::{Holder, Holders, Selector};
 use crate::advice::with_advice;
 use crate::command::{Command, DATACENTER, Outcome, Report, Run, SharedFlags, usage_error};
 use crate::flags::{Flag, Parsed, ValueKind};
+use crate::kv::name::LITERAL;
 use crate::output::{FORMAT, fields, table};
 
 /// Number of keys in a row of `list`.
@@ -44,7 +45,7 @@ pub const LIST: Command = Command {
     usage: "[options]",
     about: "Lists the sessions, oldest first, with the keys that they have locked. The token \
             needs session:read for the sessions' nodes and key:read for the keys.",
-    flags: &[FORMAT, OF_NODE, PREFIX],
+    flags: &[FORMAT, LITERAL, OF_NODE, PREFIX],
     shared: SharedFlags::HttpAndServer,
     run: Run::Once(list),
 };
@@ -63,7 +64,7 @@ pub const READ: Command = Command {
     usage: "[options] SESSION",
     about: "Shows a session, the conditions that end it, and all its locks. SESSION is an ID, an \
             ID prefix of at least eight characters, or a unique name.",
-    flags: &[FORMAT, KEY],
+    flags: &[FORMAT, KEY, LITERAL],
     run: Run::Once(read),
     ..LIST
 };

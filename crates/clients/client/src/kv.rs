@@ -442,8 +442,9 @@ impl<T> QueryResponse<Option<Vec<T>>> {
     }
 }
 
-/// Removes a leading slash, as Consul's client does.
+/// Returns the URL of exactly this key.
 fn target(key: &Key) -> Target {
-    let bytes = key.as_bytes();
-    Target::new("/v1/kv").below(bytes.strip_prefix(b"/").unwrap_or(bytes))
+    let (root, bytes) = (Target::new("/v1/kv"), key.as_bytes());
+    // Agents redirect `/v1/kv//a` to the key `a`.
+    if bytes.starts_with(b"/") { root.segment(bytes) } else { root.below(bytes) }
 }

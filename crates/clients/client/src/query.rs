@@ -108,6 +108,13 @@ impl Target {
         self
     }
 
+    /// Like [`Self::below`], but escapes all slashes.
+    pub(crate) fn segment(mut self, name: &[u8]) -> Self {
+        self.path.push('/');
+        self.path.extend(percent_encode(name, RESERVED));
+        self
+    }
+
     pub(crate) fn key(mut self, name: &str) -> Self {
         self.query.push(if self.query.is_empty() { '?' } else { '&' });
         self.query.push_str(name);
