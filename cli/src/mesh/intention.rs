@@ -119,7 +119,7 @@ fn split(name: &str) -> (&str, &str) {
 
 fn end(intention: &Intention, side: IntentionSide) -> String {
     match intention.end(side) {
-        ("" | DEFAULT_NAMESPACE, name) => name.to_owned(),
+        ("" | DEFAULT_NAMESPACE, name) => model::qualified_name(name),
         (namespace, name) => format!("{namespace}/{name}"),
     }
 }

@@ -40,6 +40,7 @@ mod mesh;
 mod mesh_costs;
 mod mesh_gateways;
 mod mistakes;
+mod names;
 mod new_addresses;
 mod node_proxy;
 mod other_parties;

@@ -254,6 +254,7 @@ fn acls_certificates_and_intentions_agree_on_names() {
         );
         assert_eq!(response.status, 403, "{name}");
     }
+    put(&agent, "/v1/agent/service/register", &json!({"Name": "team/api"}));
     let sources = json!([{"Name": "*", "Action": "allow"}, {"Name": "wéb k", "Action": "deny"}]);
     put(
         &agent,

@@ -143,7 +143,7 @@ function Form({ route, found, isNew }: { route: Route; found: Intention; isNew: 
   };
   const save = async () => {
     if (!value.Name || !destination) throw new Error("Enter a source and a destination.");
-    // The API accepts such a name, but a denial would then apply to no service.
+    // A denial with such a name would apply to no service.
     const padded = [value.Name, value.Peer, destination].find((name) => name !== name.trim());
     if (padded) throw new Error(`Remove the spaces around “${padded}”.`);
     if (!value.Action) requireComplete(value.Permissions);

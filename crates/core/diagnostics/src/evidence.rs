@@ -171,6 +171,28 @@ pub struct ServerReport {
     pub silent_nodes: SilentNodes,
     /// True if the cluster has taken its data over from Consul.
     pub has_switched: bool,
+    /// Stored rows that a write could not create, if it is the leader.
+    pub invalid_rows: InvalidRows,
+}
+
+/// Stored rows with a name that can never match, or with another invalid value.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct InvalidRows {
+    /// Number of all such rows.
+    pub count: usize,
+    /// The first rows that the caller may read, each with its invalid value.
+    pub examples: Vec<String>,
+}
+
+impl InvalidRows {
+    /// Counts a row. `describe` returns `None` if the caller may not read it.
+    pub fn add(&mut self, describe: impl FnOnce() -> Option<String>) {
+        self.count += 1;
+        if self.examples.len() < LISTED_MAX {
+            self.examples.extend(describe());
+        }
+    }
 }
 
 /// Data of a team.

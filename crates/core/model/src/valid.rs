@@ -35,7 +35,7 @@ const AWS_SERVICES: [u16; 4] = [0xfd00, 0xec2, 0, 0];
 const NAT64: [u16; 6] = [0x64, 0xff9b, 0, 0, 0, 0];
 
 /// Invalid value, with the name of its field.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum Invalid {
     /// An ID is not a UUID.
     #[error("Invalid {0} {1:?}: it must be a UUID")]
@@ -54,6 +54,16 @@ pub enum Invalid {
         "Invalid node name {0:?}: it is reserved for shared registrations, which only /v1/agent can write"
     )]
     SharedNode(String),
+    /// A name can never match, or a setting can never work.
+    #[error("Invalid {field} {value:?}: {remedy}")]
+    Setting {
+        /// Name of the field.
+        field: &'static str,
+        /// Start of the value.
+        value: String,
+        /// Rule that the value breaks, or its fix.
+        remedy: &'static str,
+    },
 }
 
 /// Returns the start of a value, for an error or a log message.

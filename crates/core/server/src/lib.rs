@@ -16,6 +16,7 @@ pub mod cost;
 pub mod differences;
 pub mod endpoint;
 pub mod filter_rows;
+mod impossible;
 pub mod input;
 #[cfg(test)]
 #[path = "../../../../tests/data/intention_cases.rs"]

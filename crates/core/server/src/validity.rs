@@ -16,14 +16,28 @@
 //! - Internal requests have a token with a mark that is never encoded. The leader restores the mark
 //!   for the secret of the servers, in a call that only servers can make.
 
+use std::collections::HashSet;
 use std::net::IpAddr;
+use std::sync::Arc;
 
+use acl::{Level, Resource};
 use model::agentless::is_shared_node;
 use model::valid::{self, Invalid};
-use model::{HealthCheck, Node, NodeService, ObjectVerb, Registration, TxnOp};
-use state::{Command, View};
+use model::{EntryKind, HealthCheck, Node, NodeService, ObjectVerb, Registration, TxnOp};
+use state::{AclCommand, Command, View};
 
+use crate::acl::Caller;
+use crate::impossible::{IsService, Settings};
 use crate::request::{ErrorKind, RequestError};
+
+// Kinds of invalid rows, besides those of the ACL system.
+const NODE: &str = "node";
+const SERVICE: &str = "service";
+const CHECK: &str = "check";
+const SESSION: &str = "session";
+const QUERY: &str = "prepared query";
+const ENTRY: &str = "config entry";
+const INTENTION: &str = "intention";
 
 impl From<Invalid> for RequestError {
     fn from(invalid: Invalid) -> Self {
@@ -32,7 +46,10 @@ impl From<Invalid> for RequestError {
 }
 
 /// Checks the values that a command would add to the state.
-pub(crate) fn check(view: &View, command: &Command) -> Result<(), Invalid> {
+pub(crate) fn check(view: &View, caller: &Caller, command: &Command) -> Result<(), Invalid> {
+    // The result must not reveal a service that the caller cannot read.
+    let is_service =
+        |name: &str| caller.allows(Resource::Service, name, Level::Read) && has_service(view, name);
     match command {
         Command::Register(given) => registration(view, given),
         Command::RegisterAll(all) => all.iter().try_for_each(|given| registration(view, given)),
@@ -43,19 +60,26 @@ pub(crate) fn check(view: &View, command: &Command) -> Result<(), Invalid> {
             share.checks.iter().try_for_each(|it| it.check.validate())
         }
         Command::SessionCreate(session) => valid::id("session ID", &session.id),
-        Command::PreparedQuery(query) => valid::id("query ID", &query.id),
+        Command::PreparedQuery(query) => {
+            valid::id("query ID", &query.id)?;
+            possible(query, view.prepared_query(&query.id), &is_service)
+        }
         Command::PutConfigEntry(put) => {
-            let name = &put.entry.name;
-            unless_stored(valid::name("name", name), || {
-                view.config_entry(put.entry.kind(), name).is_some()
-            })
+            let stored = view.config_entry(put.entry.kind(), &put.entry.name);
+            unless_stored(valid::name("name", &put.entry.name), || stored.is_some())?;
+            possible(&put.entry, stored, &is_service)
         }
         Command::PutIntention(intention) => {
             if !intention.id.is_empty() {
                 valid::id("intention ID", &intention.id)?;
             }
-            valid::name("destination", &intention.destination_name)
+            valid::name("destination", &intention.destination_name)?;
+            let mut entry = intention.new_entry();
+            entry.set_sources(vec![intention.source()]);
+            let stored = view.config_entry(EntryKind::ServiceIntentions, &entry.name);
+            possible(&entry, stored, &is_service)
         }
+        Command::Acl(command) => check_acl(view, command),
         Command::AssignVirtualIps(change) => {
             let wrong = change.addresses.iter().find(|it| it.parse::<IpAddr>().is_err());
             wrong.map_or(Ok(()), |address| Err(Invalid::Address(valid::shown(address))))
@@ -65,8 +89,8 @@ pub(crate) fn check(view: &View, command: &Command) -> Result<(), Invalid> {
         }
         // Keys can contain any bytes.
         Command::KvChange(_) | Command::KvCopy(_) => Ok(()),
-        // `acl::write` and `peering` have stricter rules.
-        Command::Acl(_) | Command::PutPeering(_) | Command::ImportServices(_) => Ok(()),
+        // `peering` has stricter rules.
+        Command::PutPeering(_) | Command::ImportServices(_) => Ok(()),
         // Existing data always loads.
         Command::Restore(_) | Command::Migration(_) => Ok(()),
         // These add no such values.
@@ -87,6 +111,33 @@ pub(crate) fn check(view: &View, command: &Command) -> Result<(), Invalid> {
         | Command::ChangeChecks(_)
         | Command::Checkpoint(_) => Ok(()),
     }
+}
+
+/// Like [`check`], for a change of the ACL system. `acl::write` has stricter rules for its names.
+pub(crate) fn check_acl(view: &View, command: &AclCommand) -> Result<(), Invalid> {
+    let none = &|_: &str| false;
+    match command {
+        AclCommand::PutToken(it) => possible(&**it, view.acl_token(&it.accessor_id), none),
+        AclCommand::PutRole(it) => possible(&**it, view.acl_role(&it.id), none),
+        AclCommand::PutPolicy(it) => possible(&**it, view.acl_policy(&it.id), none),
+        _ => Ok(()),
+    }
+}
+
+fn has_service(view: &View, name: &str) -> bool {
+    view.instances_of(name).next().is_some() || view.mesh_instances_of(name).next().is_some()
+}
+
+/// Refuses the first impossible value that the stored version of an object does not have.
+fn possible<T: Settings>(
+    given: &T,
+    stored: Option<&Arc<T>>,
+    is_service: IsService<'_>,
+) -> Result<(), Invalid> {
+    let problems = given.problems(is_service);
+    let stored = stored.filter(|_| !problems.is_empty());
+    let known: HashSet<Invalid> = stored.iter().flat_map(|it| it.problems(is_service)).collect();
+    problems.into_iter().find(|it| !known.contains(it)).map_or(Ok(()), Err)
 }
 
 fn unless_stored(
@@ -160,7 +211,32 @@ pub struct InvalidRow {
     pub cause: Invalid,
 }
 
-/// Returns the invalid rows of a state.
+impl InvalidRow {
+    /// Returns whether a caller can read all rows of this kind, and thus the names of this one.
+    #[must_use]
+    pub fn is_visible_to(&self, caller: &Caller) -> bool {
+        let reads = |resource| caller.allows_prefix(resource, b"", Level::Read);
+        match self.kind {
+            NODE => reads(Resource::Node),
+            SERVICE | CHECK => reads(Resource::Node) && reads(Resource::Service),
+            SESSION => reads(Resource::Session),
+            QUERY => reads(Resource::Query),
+            ENTRY | INTENTION => {
+                reads(Resource::Service)
+                    && reads(Resource::Intention)
+                    && caller.allows(Resource::Mesh, "", Level::Read)
+            }
+            _ => caller.allows(Resource::Acl, "", Level::Read),
+        }
+    }
+}
+
+/// Returns the first impossible value of a stored object.
+fn first_problem(view: &View, stored: &impl Settings) -> Result<(), Invalid> {
+    stored.problems(&|name| has_service(view, name)).into_iter().next().map_or(Ok(()), Err)
+}
+
+/// Returns the invalid rows of a state. Visits all rows except the keys.
 pub fn invalid_rows(view: &View) -> impl Iterator<Item = InvalidRow> {
     fn row(kind: &'static str, names: &[&str], checked: Result<(), Invalid>) -> Option<InvalidRow> {
         let cause = checked.err()?;
@@ -170,20 +246,26 @@ pub fn invalid_rows(view: &View) -> impl Iterator<Item = InvalidRow> {
             cause,
         })
     }
-    let nodes = view.nodes().map(|it| row("node", &[&it.node], it.validate()));
+    let nodes = view.nodes().map(|it| row(NODE, &[&it.node], it.validate()));
     let services = view
         .instances()
-        .map(|it| row("service", &[&it.node.node, &it.service.id], it.service.validate()));
-    let checks = view.checks().map(|it| row("check", &[&it.node, &it.check_id], it.validate()));
-    let sessions = view.sessions().map(|it| row("session", &[&it.node], valid::id("ID", &it.id)));
-    let queries = view
-        .prepared_queries()
-        .map(|it| row("prepared query", &[&it.name], valid::id("ID", &it.id)));
-    let entries = view
-        .config_entries()
-        .map(|it| row("config entry", &[it.kind().as_str()], valid::name("name", &it.name)));
+        .map(|it| row(SERVICE, &[&it.node.node, &it.service.id], it.service.validate()));
+    let checks = view.checks().map(|it| row(CHECK, &[&it.node, &it.check_id], it.validate()));
+    let sessions = view.sessions().map(|it| row(SESSION, &[&it.node], valid::id("ID", &it.id)));
+    let queries = view.prepared_queries().map(|it| {
+        row(QUERY, &[&it.name], valid::id("ID", &it.id).and_then(|()| first_problem(view, &**it)))
+    });
+    let entries = view.config_entries().map(|it| {
+        let checked = valid::name("name", &it.name).and_then(|()| first_problem(view, &**it));
+        row(ENTRY, &[it.kind().as_str(), &it.name], checked)
+    });
+    let tokens =
+        view.acl_tokens().map(|it| row("token", &[&it.accessor_id], first_problem(view, &**it)));
+    let roles = view.acl_roles().map(|it| row("role", &[&it.name], first_problem(view, &**it)));
+    let policies =
+        view.acl_policies().map(|it| row("policy", &[&it.name], first_problem(view, &**it)));
     let intentions = view.intentions().filter(|it| !it.id.is_empty()).map(|it| {
-        row("intention", &[&it.source_name, &it.destination_name], valid::id("ID", &it.id))
+        row(INTENTION, &[&it.source_name, &it.destination_name], valid::id("ID", &it.id))
     });
     nodes
         .chain(services)
@@ -192,5 +274,8 @@ pub fn invalid_rows(view: &View) -> impl Iterator<Item = InvalidRow> {
         .chain(queries)
         .chain(entries)
         .chain(intentions)
+        .chain(tokens)
+        .chain(roles)
+        .chain(policies)
         .flatten()
 }

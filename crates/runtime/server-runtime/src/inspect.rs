@@ -4,12 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use budget::RequestContext;
-use diagnostics::evidence::{AclPolicy, RefusalKind, ServerReport, SilentNodes, TeamReport};
+use diagnostics::evidence::{
+    AclPolicy, InvalidRows, RefusalKind, ServerReport, SilentNodes, TeamReport,
+};
 use inspection::Inspector;
 use model::{Node, Registration, Token};
 use server::leader::reconcile::SILENCE_CHECK_ID;
 use server::request::{Cluster, ErrorKind, RequestError, Response, Write};
+use server::validity::{InvalidRow, invalid_rows};
 use server::verdicts::Failures;
+use tokio::time::Instant;
 use verdict::sync::{SyncFailure, SyncReports};
 
 use crate::server::{Attempt, Server};
@@ -28,6 +32,10 @@ const OBSERVATION_INTERVAL: Duration = Duration::from_secs(1);
 /// continue, but a server that is cut off soon stops reporting old failures.
 const ALERT_STATE_AGE_MAX_MS: u64 = 30_000;
 
+/// Time for which a state without invalid rows is not searched again, unless it is restored. The
+/// search visits all rows, and the operator asks for a report every ten seconds.
+const VALID_STATE_AGE_MAX: Duration = Duration::from_secs(300);
+
 impl Server {
     /// Returns the failures in the datacenter; `None` if the state of this server is too old. The
     /// first call visits all instances.
@@ -40,7 +48,7 @@ impl Server {
 
     /// Supplies verdicts with the reports of agents and the ages of checks, until it is canceled.
     pub async fn observe_health(&self, lan: &serf::Pool) {
-        let start = tokio::time::Instant::now();
+        let start = Instant::now();
         let (mut members, mut reports) = (Arc::default(), SyncReports::default());
         loop {
             let current = lan.members();
@@ -84,7 +92,7 @@ impl Server {
                 directory: self.directory.clone(),
             };
             // Before the probes, so that all servers describe the same moment.
-            let server = self.server_report();
+            let server = self.server_report(token);
             let mut report = inspector.report().await;
             report.server = Some(server);
             let denied = [&self.denied_nodes, &self.denied_services]
@@ -101,7 +109,29 @@ impl Server {
             .map_err(|it| RequestError::failed(it.to_string()))
     }
 
-    fn server_report(&self) -> ServerReport {
+    /// Returns the invalid rows in the state of a leader.
+    fn invalid_rows(&self, view: &state::View, token: &Token) -> InvalidRows {
+        let mut rows = InvalidRows::default();
+        let is_recent = |(restore, time): (u64, Instant)| {
+            restore == view.restore_index() && time.elapsed() < VALID_STATE_AGE_MAX
+        };
+        if !self.raft.is_leader() || self.found_valid.lock().is_some_and(is_recent) {
+            return rows;
+        }
+        let caller = self.caller(token).ok();
+        for row in invalid_rows(view) {
+            rows.add(|| {
+                let InvalidRow { kind, names, cause } = &row;
+                let is_visible = caller.as_ref().is_some_and(|it| row.is_visible_to(it));
+                is_visible.then(|| format!("{kind} {:?} is invalid. {cause}", names.join("/")))
+            });
+        }
+        *self.found_valid.lock() =
+            (rows.count == 0).then(|| (view.restore_index(), Instant::now()));
+        rows
+    }
+
+    fn server_report(&self, token: &Token) -> ServerReport {
         let raft = &self.raft;
         let members = raft.members();
         let name = |member: &raft::membership::Member| match self.directory.server(&member.id) {
@@ -148,6 +178,7 @@ impl Server {
             has_switched: view
                 .migration()
                 .is_some_and(|it| it.phase == model::MigrationPhase::Switched),
+            invalid_rows: self.invalid_rows(&view, token),
             silent_nodes: SilentNodes::new(
                 silent.iter().map(|it| (&*it.node, &*it.address)),
                 silent.iter().any(|it| view.check(&it.node, SILENCE_CHECK_ID).is_none()),

@@ -61,6 +61,8 @@ pub struct Server {
     pub(super) bootstrap_obstacle: Mutex<String>,
     /// Nodes that gossip does not know and that answer no probe. Only the leader knows them.
     pub(super) silent_nodes: Mutex<Vec<Arc<model::Node>>>,
+    /// Index of the last restore, and time, at which a report has found no invalid rows.
+    pub(super) found_valid: Mutex<Option<(u64, tokio::time::Instant)>>,
     /// Agents that may not write their own node.
     pub(super) denied_nodes: RecentRefusals,
     /// Agents that may not write one of their services or checks.
@@ -207,6 +209,7 @@ impl Server {
             misdirected_raft: Mutex::default(),
             bootstrap_obstacle: Mutex::default(),
             silent_nodes: Mutex::default(),
+            found_valid: Mutex::default(),
             denied_nodes: RecentRefusals::default(),
             denied_services: RecentRefusals::default(),
             refused_methods: RecentRefusals::default(),

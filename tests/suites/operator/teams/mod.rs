@@ -229,7 +229,7 @@ pub fn ordinary_caller(world: &World) {
     let mut spec = intention("no-team/crawler", "billing", "deny");
     spec["cluster"] = json!({"name": "consul"});
     let literal = world.ours(HOME, "ConsulIntention", "literal", spec);
-    let status = world.wait_for(&literal, "Ready", "NotEnforced");
+    let status = world.wait_for(&literal, "Ready", "Refused");
     assert!(status.to_string().contains("without a namespace"), "{status}");
     world.delete(&literal);
 }

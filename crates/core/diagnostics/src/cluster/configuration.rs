@@ -1,4 +1,4 @@
-//! Rules for the configuration of agents.
+//! Rules for the configuration of agents, and for invalid rows in the state.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,6 +13,7 @@ use crate::text::list;
 
 pub(super) fn findings(evidence: &Evidence) -> Vec<Finding> {
     let mut findings = reloads(evidence);
+    findings.extend(invalid_rows(evidence));
     findings.extend(loopback_addresses(evidence));
     let has_policy = |policy| reports(evidence).any(|(_, it)| it.acl_policy == policy);
     let has_acls = has_policy(AclPolicy::Allow) || has_policy(AclPolicy::Deny);
@@ -72,6 +73,21 @@ fn reloads(evidence: &Evidence) -> Vec<Finding> {
         Finding::hint(cause, "Restart that agent to apply them.")
     });
     refused.chain(pending).collect()
+}
+
+/// Reports the rows that an earlier version, a migration, a restore or a replication has stored.
+fn invalid_rows(evidence: &Evidence) -> Vec<Finding> {
+    let rows = reports(evidence).map(|(_, it)| &it.invalid_rows).max_by_key(|it| it.count);
+    let Some(rows) = rows else { return Vec::new() };
+    let remedy = "Correct or delete it. Until then, it does not have the intended effect.";
+    let named = rows.examples.iter().map(|it| (format!("The stored {it}."), remedy));
+    let others = Some(rows.count.saturating_sub(rows.examples.len())).filter(|it| *it > 0);
+    let others = others.map(|count| {
+        let remedy = "The log of the leader names them. This command names the first ones that \
+                      the token can read.";
+        (format!("Stored rows that are invalid and not named here: {count}."), remedy)
+    });
+    named.chain(others).map(|(cause, remedy)| Finding::new(Warning, "", cause, remedy)).collect()
 }
 
 /// Reports agents that others cannot reach, as far as these are on other machines.

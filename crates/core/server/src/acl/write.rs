@@ -68,6 +68,17 @@ pub fn prepare(
     write: &AclWrite,
     context: &Context<'_>,
 ) -> Result<Prepared, RequestError> {
+    let (command, subject) = command_for(view, caller, write, context)?;
+    command.iter().try_for_each(|it| crate::validity::check_acl(view, it))?;
+    Ok((command, subject))
+}
+
+fn command_for(
+    view: &View,
+    caller: &Caller,
+    write: &AclWrite,
+    context: &Context<'_>,
+) -> Result<Prepared, RequestError> {
     match write {
         AclWrite::CreateToken { token, ttl } => create_token(view, token, *ttl, context),
         AclWrite::UpdateToken { token, ttl } => update_token(view, token, *ttl),

@@ -583,7 +583,7 @@ pub fn prepare_command(
     command: &Command,
     quota: state::Quota,
 ) -> Result<Prepared, RequestError> {
-    crate::validity::check(view, command)?;
+    crate::validity::check(view, caller, command)?;
     // A write that needs no permission changes nothing, and must not fill the log.
     let is_empty = match command {
         Command::RegisterAll(all) => all.is_empty(),

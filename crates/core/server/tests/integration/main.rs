@@ -12,6 +12,7 @@ mod filter_rows;
 mod gateway_wildcards;
 mod growth;
 mod hidden_names;
+mod impossible;
 mod leader;
 mod operations;
 mod pages;
