@@ -42,6 +42,7 @@ mod mesh_gateways;
 mod mistakes;
 mod names;
 mod new_addresses;
+mod newer_agents;
 mod node_proxy;
 mod other_parties;
 mod outages;

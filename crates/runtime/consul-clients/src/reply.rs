@@ -21,6 +21,8 @@ pub enum Shape {
     Plain,
     /// Rows in the field with this name.
     Rows(&'static str),
+    /// The instances of a health query that have no critical check.
+    WithoutCritical,
     /// A node with its instances as a list.
     ServiceList,
     /// A rendered prepared query.
@@ -174,6 +176,10 @@ fn rows(out: &mut Encoder, shape: &Shape, found: &Rows, meta: &ReadMeta) -> Enco
         (Shape::Rows(field), Rows::Sessions(rows)) => body.field(field, rows),
         (Shape::Rows(field), Rows::Coordinates(rows)) => body.field(field, rows),
         (Shape::Rows(field), Rows::PreparedQueries(rows)) => body.field(field, rows),
+        (Shape::WithoutCritical, Rows::Health(rows)) => {
+            let usable = rows.iter().filter(|row| !row.checks.iter().any(|it| it.is_critical()));
+            body.field("Nodes", &Vec::from_iter(usable))
+        }
         (Shape::Explanation, Rows::PreparedQueries(rows)) => body.field("Query", &rows.first()),
         (Shape::ServiceList, Rows::NodeServices(found)) => {
             let list = found.as_ref().map(|NodeServices { node, services }| List {

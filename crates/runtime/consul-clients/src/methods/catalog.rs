@@ -3,10 +3,10 @@
 use backend::audited;
 use model::{Deregistration, Registration, ServiceName};
 use server::input;
-use server::request::{Query, Write};
+use server::request::{Form, Query, Write};
 use telemetry::audit::AuditedObject;
 
-use super::{Task, rows, write};
+use super::{Task, read, rows, write};
 use crate::args::{Args, Read, invalid};
 use crate::reply::Shape;
 
@@ -48,15 +48,21 @@ pub(super) fn instances(args: &mut Args<'_>) -> Read<Task> {
     rows(args, query, "ServiceNodes")
 }
 
-/// The agent itself removes the instances that are not passing.
+/// Since Consul 1.19, agents leave it to the servers to remove the unhealthy instances.
 pub(super) fn health(args: &mut Args<'_>) -> Read<Task> {
     let ((service, tags), near, meta) = (selection(args)?, args.near()?, args.meta()?);
-    let query = match (args.flag("Connect")?, args.flag("Ingress")?) {
-        (true, _) => Query::MeshHealth { service, tags, passing: false, near, meta },
-        (false, true) => Query::IngressHealth { service, tags, passing: false, near, meta },
-        (false, false) => Query::ServiceHealth { service, tags, passing: false, near, meta },
+    let (passing, shape) = match args.number::<i64>("HealthFilterType")? {
+        0 => (false, Shape::Rows("Nodes")),
+        1 => (false, Shape::WithoutCritical),
+        2 => (true, Shape::Rows("Nodes")),
+        other => return Err(invalid(format_args!("unknown HealthFilterType {other}"))),
     };
-    rows(args, query, "Nodes")
+    let query = match (args.flag("Connect")?, args.flag("Ingress")?) {
+        (true, _) => Query::MeshHealth { service, tags, passing, near, meta },
+        (false, true) => Query::IngressHealth { service, tags, passing, near, meta },
+        (false, false) => Query::ServiceHealth { service, tags, passing, near, meta },
+    };
+    read(args, query, Form::Rows, shape)
 }
 
 pub(super) fn update_coordinate(args: &mut Args<'_>) -> Read<Task> {
