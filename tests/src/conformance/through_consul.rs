@@ -70,7 +70,11 @@ fn responses(server: &Program, client: &Program, script: &Script, settings: &str
         response.body.iter_mut().for_each(|line| *line = line.replace(&address, "<client>"));
         essence(&response)
     };
-    script.cases.iter().map(respond).collect()
+    let responses = script.cases.iter().map(respond).collect();
+    let log = server.log();
+    let unknown = Vec::from_iter(log.lines().filter(|it| it.contains("ignoring an unknown field")));
+    assert!(unknown.is_empty(), "{unknown:#?}");
+    responses
 }
 
 /// Removes what the two servers need not agree on: the texts of errors, the order of writes in the

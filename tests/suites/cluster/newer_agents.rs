@@ -6,13 +6,14 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tests::{Agent, Program};
+use tests::{Agent, Program, eventually};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const HEALTH: &str = "Health.ServiceNodes";
 
 fn start() -> Agent {
-    let settings = "-hcl=consul_clients { enabled = true } connect { enabled = true }";
+    let settings = "-hcl=consul_clients { enabled = true } connect { enabled = true }
+        telemetry { prometheus_retention_time = \"1h\" }";
     let server = Agent::server(&Program::ours(), &["-node=s1", settings]);
     server.wait_until_registered("s1");
     server
@@ -110,4 +111,48 @@ fn a_blocking_query_returns_when_its_last_healthy_instance_fails() {
         });
         assert_eq!((&*before, &*after, next > index), ("a", "", true), "{filter}");
     }
+}
+
+#[test]
+fn a_query_for_other_instances_never_gets_those_of_the_service() {
+    let server = start();
+    register(&server, "a", "passing");
+    for (field, value, cause) in
+        [("APIGateway", json!(true), "API gateways"), ("SamenessGroup", json!("g"), "Enterprise")]
+    {
+        let found = call(&server, HEALTH, &json!({"ServiceName": "web", field: value}));
+        assert!(found.unwrap_err().contains(cause), "{field}");
+    }
+    let unset = json!({"ServiceName": "web", "APIGateway": false, "SamenessGroup": ""});
+    assert_eq!(call(&server, HEALTH, &unset).unwrap()["Nodes"][0]["Node"]["Node"], "a");
+}
+
+#[test]
+fn an_unknown_field_is_counted_and_reported_and_named_ports_are_kept() {
+    let server = start();
+    let ports = json!([{"Name": "http", "Port": 80, "Default": true}]);
+    let ai = json!({"Role": "private-value"});
+    let service = json!({"Service": "web", "Port": 0, "Ports": ports, "AI": ai, "Unused": 0});
+    let node = json!({"Node": "a", "Address": "10.0.0.1", "Service": service});
+    for _ in 0..3 {
+        call(&server, "Catalog.Register", &node).unwrap();
+    }
+    let name = json!({"ServiceName": "web"});
+    let found = &call(&server, HEALTH, &name).unwrap()["Nodes"][0]["Service"];
+    assert_eq!((&found["Port"], &found["Ports"]), (&json!(80), &ports));
+    let found = call(&server, "Catalog.ServiceNodes", &name).unwrap();
+    assert_eq!(found["ServiceNodes"][0]["ServicePorts"], ports);
+
+    let report = server.command(&["troubleshoot", "cluster"]).stdout;
+    let report = String::from_utf8_lossy(&report);
+    assert!(report.contains("ignored fields") && report.contains("Service.AI"), "{report}");
+    let log = eventually("the warning", TIMEOUT, || {
+        let log = server.log();
+        if log.contains("Service.AI") { Ok(log) } else { Err(log) }
+    });
+    assert_eq!(log.matches("unknown field").count(), 1, "{log}");
+    assert!(!log.contains("private-value"), "{log}");
+    let metrics = server.request("GET", "/v1/agent/metrics?format=prometheus", b"").unwrap().text();
+    let lines = metrics.lines().filter(|it| it.starts_with("consul_rpc_unknown_field"));
+    assert_eq!(Vec::from_iter(lines), [r#"consul_rpc_unknown_field{method="Catalog.Register"} 3"#]);
 }

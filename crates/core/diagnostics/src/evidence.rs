@@ -105,6 +105,8 @@ pub struct AgentReport {
     pub refusals: Vec<Refusal>,
     /// Refusals of the kind [`RefusalKind::Method`], which older agents could not decode.
     pub refused_methods: Vec<Refusal>,
+    /// The same for [`RefusalKind::Field`].
+    pub unknown_fields: Vec<Refusal>,
     /// Reason why its `retry_join` has not succeeded yet.
     pub join_error: Option<String>,
     /// Requests per second that it refuses because of overload or a rate limit.
@@ -295,6 +297,8 @@ pub enum RefusalKind {
     Token,
     /// A client agent of Consul has called a method that Concord lacks.
     Method,
+    /// A client agent of Consul has set a field that Concord does not know. The call was answered.
+    Field,
 }
 
 /// Recent refusal of another agent.

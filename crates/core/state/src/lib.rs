@@ -63,8 +63,9 @@ pub use command::{
 pub mod consul_format {
     pub use crate::consul::convert::{Converted, for_consul, to_json};
     pub use crate::consul::format::{
-        ACL_REPLICATION, AUTH_METHOD, BINDING_RULE, CA_ROOTS, CHECK_DEFINITION, Fields,
-        ISSUED_CERTIFICATE, KEY_REPORT, POLICY, ROLE, TOKEN, Type,
+        ACL_REPLICATION, AUTH_METHOD, BINDING_RULE, CA_ROOTS, CHECK, CHECK_DEFINITION, Fields,
+        ISSUED_CERTIFICATE, KEY_REPORT, LOCALITY, POLICY, QUERY, ROLE, SERVICE, SESSION, TOKEN,
+        Type, of,
     };
     pub use crate::consul::value::{Reader, Value};
 }

@@ -12,6 +12,7 @@ use state::consul_format::{Reader, Value};
 use telemetry::audit::AuditedObject;
 
 use crate::Settings;
+use crate::unknown::UnknownFields;
 
 /// Result of reading arguments.
 pub type Read<T> = Result<T, RequestError>;
@@ -176,6 +177,7 @@ pub struct Args<'a> {
     pub settings: &'a Settings,
     /// Objects for the audit log; `None` if that is off.
     pub audited: Option<Vec<AuditedObject>>,
+    pub unknown: UnknownFields,
 }
 
 impl<'a> std::ops::Deref for Args<'a> {

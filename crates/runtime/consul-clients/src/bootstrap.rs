@@ -18,9 +18,10 @@ use state::consul_format::{CA_ROOTS, ISSUED_CERTIFICATE, Value};
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::timeout;
 
-use crate::args::{Read, invalid};
+use crate::args::{Args, Read, invalid};
 use crate::connection::read_values;
 use crate::reply::{Outcome, convert, record};
+use crate::unknown::WithUnknown;
 use crate::wire::protobuf::Message;
 use crate::{Agent, Context};
 
@@ -56,8 +57,10 @@ pub struct ConfigRequest {
 }
 
 /// Decodes these arguments, which are Protocol Buffers inside a MessagePack string.
-pub fn config_request(value: &Value) -> Read<ConfigRequest> {
-    let request = ConfigRequest::decode(value.bytes()).map_err(invalid)?;
+pub fn config_request(args: &mut Args<'_>) -> Read<ConfigRequest> {
+    let WithUnknown::<ConfigRequest, 8> { message: request, unknown } =
+        WithUnknown::decode(args.fields.0.bytes()).map_err(invalid)?;
+    args.unknown = unknown;
     if !request.segment.is_empty() || !backend::is_default_tenancy(&request.partition) {
         return Err(invalid("network segments and partitions are a Consul Enterprise feature"));
     }

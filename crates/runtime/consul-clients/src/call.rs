@@ -186,7 +186,7 @@ impl Call<'_> {
     async fn respond(&self, arguments: Bytes) -> Result<Bytes, RequestError> {
         let (agent, endpoint) = (self.agent, Endpoint("RPC", self.method.name));
         let audit = agent.audit(self.method.name, &self.token).await;
-        let (decoding, Translated { datacenter, task, audited }) =
+        let (decoding, Translated { datacenter, task, audited, unknown }) =
             match self.decode(arguments).await {
                 Ok(decoded) => decoded,
                 Err(error) => {
@@ -197,6 +197,8 @@ impl Call<'_> {
                     return Err(error);
                 }
             };
+        agent.report_unknown(self.method.name, &unknown);
+        drop(unknown);
         let (work, writes) = (task.work(endpoint), task.writes());
         let observation = agent.observe(&self.account, &work, audit);
         let served = pin!(async {

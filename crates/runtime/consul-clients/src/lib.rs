@@ -11,6 +11,7 @@
 //!   MessagePack values each: a header and a body.
 //! - Bodies are maps with the field names of the HTTP API. An agent ignores unknown fields, so one
 //!   response fits all its versions, but a known field of another type fails the call.
+//! - A server ignores unknown fields too, but reports those that are set (`unknown`).
 //! - Agents decide on parts of error texts (`errors`), and authorize their own endpoints with the
 //!   policies that they get from here (`resolution`).
 //! - Blocking and cached health queries use a gRPC stream instead of calls (`health_stream`).
@@ -30,6 +31,7 @@ pub mod methods;
 mod reply;
 mod resolution;
 mod snapshot;
+mod unknown;
 pub mod wire;
 
 use std::net::IpAddr;

@@ -44,3 +44,10 @@ pub const SPELLINGS_MAX: usize = 16;
 
 /// Size of the names in all those denials for one token, in bytes.
 pub const DENIALS_BYTES_MAX: usize = 1 << 20;
+
+/// Number of unknown fields that are reported for one request.
+pub const UNKNOWN_FIELDS_MAX: usize = 8;
+/// Longest name of an unknown field that is reported, in bytes.
+pub const FIELD_NAME_BYTES_MAX: usize = 64;
+/// Number of unknown fields that the log names until the server restarts.
+pub const LOGGED_FIELDS_MAX: usize = 256;

@@ -20,6 +20,8 @@ use tokio::time::timeout;
 
 use crate::args::{self, Fields, invalid};
 use crate::connection::read_values;
+use crate::methods::fields::SNAPSHOT;
+use crate::unknown::UnknownFields;
 use crate::wire::encode::Encoder;
 use crate::{Agent, errors, reply};
 
@@ -29,6 +31,7 @@ struct Order {
     token: Token,
     is_stale: bool,
     is_restore: bool,
+    unknown: UnknownFields,
 }
 
 impl Order {
@@ -41,7 +44,8 @@ impl Order {
             other => return Err(invalid(format_args!("unknown Op {other}"))),
         };
         let (datacenter, token) = (fields.name("Datacenter")?, Token::new(fields.text("Token")?));
-        Ok(Self { datacenter, token, is_stale: fields.flag("AllowStale")?, is_restore })
+        let unknown = UnknownFields::of(&value, SNAPSHOT);
+        Ok(Self { datacenter, token, is_stale: fields.flag("AllowStale")?, is_restore, unknown })
     }
 
     /// Returns the server of a transfer if it is in another datacenter.
@@ -60,6 +64,7 @@ pub async fn serve(agent: &Agent, Wire { mut reader, mut writer }: Wire) -> io::
         timeout(HANDSHAKE_TIMEOUT, read_values(&mut reader, &mut input, 1, HEAD_BYTES)).await??;
     let order = Order::decode(&header).map_err(io::Error::other)?;
     let method = if order.is_restore { "Snapshot.Restore" } else { "Snapshot.Save" };
+    agent.report_unknown(method, &order.unknown);
     let audit = agent.audit(method, &order.token).await;
     let work = Work::new(Endpoint("RPC", method), Lifetime::Brief);
     let observation = agent.observe(&agent.account(&order.token), &work, audit);

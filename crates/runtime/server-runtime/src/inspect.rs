@@ -22,7 +22,8 @@ use crate::shared_requests::now;
 /// Time for which a denied update is reported. Anti-entropy repeats it within two minutes.
 const DENIAL_AGE_MAX: Duration = Duration::from_secs(130);
 
-/// Time for which a refused method is reported. It can be a single command of a user.
+/// Time for which a refused method or an unknown field is reported. It can be a single command of
+/// a user.
 const REFUSED_METHOD_AGE_MAX: Duration = Duration::from_secs(600);
 
 /// Interval at which the facts for verdicts are updated.
@@ -103,6 +104,10 @@ impl Server {
             report
                 .refused_methods
                 .extend(refused.map(|it| inspection::refusal(RefusalKind::Method, it)));
+            let unknown = self.unknown_fields.within(REFUSED_METHOD_AGE_MAX).into_iter();
+            report
+                .unknown_fields
+                .extend(unknown.map(|it| inspection::refusal(RefusalKind::Field, it)));
             serde_json::to_vec(&report)
         };
         json.map(|json| Response::Json(json.into()))
@@ -194,6 +199,11 @@ impl Server {
         let members = self.lan.get()?.members();
         let mut there = members.iter().filter(|it| it.addr.ip() == agent.to_canonical());
         there.next().filter(|_| there.next().is_none()).map(|it| Arc::from(&*it.name))
+    }
+
+    /// Remembers a client agent of Consul that has set fields that Concord does not know.
+    pub fn note_unknown_fields(&self, agent: std::net::IpAddr, method: &str, fields: &str) {
+        self.unknown_fields.note(agent, &format!("Concord does not know {fields} in {method}"));
     }
 
     /// Remembers an agent that may not write its own node or services. No application sees that

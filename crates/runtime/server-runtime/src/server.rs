@@ -69,6 +69,8 @@ pub struct Server {
     pub(super) denied_services: RecentRefusals,
     /// Client agents of Consul that have called a method that Concord lacks.
     pub(super) refused_methods: RecentRefusals,
+    /// Client agents of Consul that have set a field that Concord does not know.
+    pub(super) unknown_fields: RecentRefusals,
     pub(super) sessions: SessionClocks,
     pub(super) schedule: Schedule,
     pub(super) transfers: Transfers,
@@ -213,6 +215,7 @@ impl Server {
             denied_nodes: RecentRefusals::default(),
             denied_services: RecentRefusals::default(),
             refused_methods: RecentRefusals::default(),
+            unknown_fields: RecentRefusals::default(),
             sessions: config.sessions,
             schedule: config.schedule,
             transfers: Transfers::default(),

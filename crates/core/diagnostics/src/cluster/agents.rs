@@ -15,12 +15,11 @@ use crate::text::{duration, excerpt, list, list_with_others};
 const CLOCK_OFFSET_MS_MAX: u64 = 2000;
 
 /// Returns a finding for each reason for which agents were refused.
-fn refusals(evidence: &Evidence, kind: RefusalKind, what: &str, remedy: &str) -> Vec<Finding> {
+fn refusals(evidence: &Evidence, kind: RefusalKind, action: &str, remedy: &str) -> Vec<Finding> {
     let mut reasons = BTreeMap::<&str, (BTreeSet<String>, BTreeSet<&str>, u64)>::new();
     for report in &evidence.reports {
-        for refusal in
-            report.refusals.iter().chain(&report.refused_methods).filter(|it| it.kind == kind)
-        {
+        let all = [&report.refusals, &report.refused_methods, &report.unknown_fields];
+        for refusal in all.into_iter().flatten().filter(|it| it.kind == kind) {
             let (senders, observers, age) = reasons.entry(refusal.reason.as_str()).or_insert((
                 BTreeSet::new(),
                 BTreeSet::new(),
@@ -39,7 +38,7 @@ fn refusals(evidence: &Evidence, kind: RefusalKind, what: &str, remedy: &str) ->
     }
     let findings = reasons.into_iter().map(|(reason, (senders, observers, age))| {
         let cause = format!(
-            "{} refused {what} of {}, last {} ago: {}.",
+            "{} {action} of {}, last {} ago: {}.",
             list(observers),
             list(senders),
             duration(age),
@@ -62,7 +61,7 @@ fn differences<'a>(values: impl Iterator<Item = (&'a str, String)>) -> Option<St
 pub(super) fn gossip_keys(evidence: &Evidence) -> Vec<Finding> {
     let remedy = "Give that agent the primary key of `consul keyring -list` in `encrypt`, delete \
                   serf/*.keyring* in its data directory, and restart it.";
-    let mut findings = refusals(evidence, RefusalKind::GossipKey, "the gossip", remedy);
+    let mut findings = refusals(evidence, RefusalKind::GossipKey, "refused the gossip", remedy);
     let keyrings = evidence.reports.iter().map(|report| {
         let keyring = match report.gossip_keys.split_first() {
             None => "no key".to_owned(),
@@ -95,7 +94,7 @@ pub(super) fn gossip_keys(evidence: &Evidence) -> Vec<Finding> {
 pub(super) fn certificates(evidence: &Evidence) -> Vec<Finding> {
     let remedy =
         "Give both sides valid certificates from an authority in the ca_file of the other side.";
-    let mut findings = refusals(evidence, RefusalKind::Tls, "the RPC connections", remedy);
+    let mut findings = refusals(evidence, RefusalKind::Tls, "refused the RPC connections", remedy);
     for report in &evidence.reports {
         for certificate in &report.certificates {
             let (status, state) = match certificate.seconds_left {
@@ -161,13 +160,16 @@ pub(super) fn versions(evidence: &Evidence) -> Vec<Finding> {
 
 pub(super) fn members(evidence: &Evidence) -> Vec<Finding> {
     let remedy = "Correct the datacenter, node_name, node ID or retry_join of that agent.";
-    let mut findings = refusals(evidence, RefusalKind::Membership, "the membership", remedy);
+    let mut findings =
+        refusals(evidence, RefusalKind::Membership, "refused the membership", remedy);
     let remedy = "Its services can be missing or outdated, and its log names them. Give it a token that may \
                   write its node (`consul acl set-agent-token agent`), and register services with valid tokens.";
-    findings.extend(refusals(evidence, RefusalKind::Token, "the catalog updates", remedy));
+    findings.extend(refusals(evidence, RefusalKind::Token, "refused the catalog updates", remedy));
     let remedy =
         "Replace that agent with Concord, or point the program that needs this to a server.";
-    findings.extend(refusals(evidence, RefusalKind::Method, "calls", remedy));
+    findings.extend(refusals(evidence, RefusalKind::Method, "refused calls", remedy));
+    let remedy = "Upgrade the servers, or replace that agent with Concord.";
+    findings.extend(refusals(evidence, RefusalKind::Field, "ignored fields in calls", remedy));
     findings.extend(former_servers(evidence));
     findings.extend(outdated(evidence, |failure| failure != SyncFailure::Unreachable));
     findings.extend(silent_nodes(evidence));

@@ -58,7 +58,9 @@ pub struct Fields {
     pub(super) since: ConsulVersion,
 }
 
-const fn of(kind: Type, names: &'static str) -> Fields {
+/// Returns the fields with these names, which are separated by spaces.
+#[must_use]
+pub const fn of(kind: Type, names: &'static str) -> Fields {
     Fields { names, kind, since: OLDEST_CONSUL }
 }
 
@@ -96,9 +98,11 @@ pub(super) const REGISTRATION: Type = Record(&[
     INDEXES,
 ]);
 
-const LOCALITY: Type = Record(&[of(Text, "Region Zone")]);
+/// Region and zone of a node or an instance.
+pub const LOCALITY: Type = Record(&[of(Text, "Region Zone")]);
 
-const SERVICE: Type = Record(&[
+/// Service instance.
+pub const SERVICE: Type = Record(&[
     of(Text, "Kind ID Service Address"),
     of(Text, "SocketPath").since(1, 10),
     of(TEXTS, "Tags"),
@@ -162,7 +166,7 @@ const EXTENSION: Type = Record(&[
 ]);
 
 /// The catalog only describes a check, so a version that lacks one of these fields loses nothing.
-const CHECK: Type = Record(&[
+pub const CHECK: Type = Record(&[
     of(Text, "Node CheckID Name Status Notes Output ServiceID ServiceName Type Interval Timeout"),
     of(TEXTS, "ServiceTags"),
     of(Int, "ExposedPort"),
@@ -187,7 +191,8 @@ pub(super) const COORDINATES: Type = List(&Record(&[
     of(Record(&[of(List(&Float), "Vec"), of(Float, "Error Adjustment Height")]), "Coord"),
 ]));
 
-pub(super) const SESSION: Type = Record(&[
+/// Session.
+pub const SESSION: Type = Record(&[
     of(Text, "ID Name Node Behavior TTL"),
     of(Duration, "LockDelay"),
     of(TEXTS, "NodeChecks Checks"),
@@ -195,7 +200,8 @@ pub(super) const SESSION: Type = Record(&[
     INDEXES,
 ]);
 
-pub(super) const QUERY: Type = Record(&[
+/// Prepared query.
+pub const QUERY: Type = Record(&[
     of(Text, "ID Name Session Token"),
     of(Record(&[of(Text, "Type Regexp"), of(Flag, "RemoveEmptyTags")]), "Template"),
     of(SERVICE_QUERY, "Service"),

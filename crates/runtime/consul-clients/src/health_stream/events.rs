@@ -116,7 +116,6 @@ fn put_node<'m>(out: &'m mut Message, node: &Node) -> &'m mut Message {
 }
 
 fn put_service<'m>(out: &'m mut Message, service: &NodeService) -> &'m mut Message {
-    // Consul 1.16 has no named ports.
     let NodeService {
         kind,
         id,
@@ -126,7 +125,7 @@ fn put_service<'m>(out: &'m mut Message, service: &NodeService) -> &'m mut Messa
         tagged_addresses,
         meta,
         port,
-        ports: _,
+        ports,
         socket_path,
         weights,
         enable_tag_override,
@@ -159,6 +158,9 @@ fn put_service<'m>(out: &'m mut Message, service: &NodeService) -> &'m mut Messa
         .text(17, socket_path)
         .text(18, peer_name)
         .each(19, locality, |it, locality| put_locality(it, locality))
+        .each(20, ports, |it, port| {
+            it.signed(1, port.port).text(2, &port.name).flag(3, port.default)
+        })
 }
 
 fn put_proxy<'m>(out: &'m mut Message, proxy: &ProxySettings) -> &'m mut Message {
@@ -262,4 +264,30 @@ fn put_definition<'m>(out: &'m mut Message, given: &CheckDefinition) -> &'m mut 
         .text(23, &given.udp)
         .text(24, &given.os_service)
         .flag(25, given.tcp_use_tls)
+        .text(26, &given.session_name)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_instance_has_its_named_ports_and_the_sessions_of_its_checks() {
+        let ports = json!([{"Name": "a", "Port": 80, "Default": true}, {"Name": "b", "Port": 81}]);
+        let check = json!({"Definition": {"SessionName": "s"}});
+        let row = json!({"Node": {}, "Service": {"Port": 80, "Ports": ports}, "Checks": [check]});
+        let encoded = Change::put(&serde_json::from_value(row).unwrap()).row;
+        let fields: [&[u8]; 3] = [
+            // The field 20 of the service, twice.
+            b"\xa2\x01\x07\x08\x50\x12\x01a\x18\x01",
+            b"\xa2\x01\x05\x08\x51\x12\x01b",
+            // The field 26 of the definition.
+            b"\xd2\x01\x01s",
+        ];
+        for field in fields {
+            assert!(encoded.windows(field.len()).any(|it| it == field), "{field:x?}");
+        }
+    }
 }

@@ -31,6 +31,7 @@ use xds_server::inbox::Inbox;
 use self::events::Event;
 use self::known::Known;
 use crate::limits::{SUBSCRIPTION_BYTES, SUBSCRIPTIONS_MAX};
+use crate::unknown::WithUnknown;
 use crate::{Agent, errors};
 
 const PATH: &str = "/subscribe.StateChangeSubscription/Subscribe";
@@ -55,7 +56,7 @@ struct Subscription {
     #[prost(string, tag = "5")]
     datacenter: String,
     #[prost(message, optional, tag = "10")]
-    subject: Option<Subject>,
+    subject: Option<WithUnknown<Subject, 4>>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -70,7 +71,7 @@ struct Subject {
     peer: String,
 }
 
-impl Limited for Subscription {
+impl Limited for WithUnknown<Subscription, 10> {
     const BYTES_MAX: usize = REQUEST_BYTES_MAX / 8;
     const FIELDS_MAX: usize = 32;
 }
@@ -163,11 +164,12 @@ fn restart() -> Status {
 async fn read_request(agent: &Agent, body: RecvStream) -> Result<Subscription, Status> {
     let account = agent.account(&Token::default());
     let for_inbox = account.clone();
-    let mut requests =
-        Requests::<Subscription>::new(Inbox::open(body, move || for_inbox.clone()), &account);
+    let mut requests = Requests::new(Inbox::open(body, move || for_inbox.clone()), &account);
     let request = timeout(HANDSHAKE_TIMEOUT, requests.next()).await.unwrap_or(Ok(None))?;
-    let request =
+    let WithUnknown::<Subscription, 10> { message: request, unknown } =
         request.ok_or_else(|| Status::invalid_argument("the call has no complete request"))?;
+    agent.report_unknown(PATH, &unknown);
+    request.subject.iter().for_each(|it| agent.report_unknown(PATH, &it.unknown));
     if ![HEALTH, MESH_HEALTH].contains(&request.topic) {
         let refusal = agent.refuse_method(&format!("the topic {} of Subscribe", request.topic));
         return Err(Status::unimplemented(errors::text(&refusal)));
@@ -175,7 +177,7 @@ async fn read_request(agent: &Agent, body: RecvStream) -> Result<Subscription, S
     let is_default = |it: &Subject| {
         [&it.namespace, &it.partition].iter().all(|name| backend::is_default_tenancy(name))
     };
-    if !request.subject.as_ref().is_none_or(is_default) {
+    if !request.subject.as_deref().is_none_or(is_default) {
         return Err(Status::invalid_argument(
             "namespaces and partitions are a Consul Enterprise feature",
         ));

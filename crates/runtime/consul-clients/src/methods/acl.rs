@@ -11,6 +11,7 @@ use super::{Task, document, read};
 use crate::args::{Args, Read, invalid};
 use crate::reply::Shape;
 use crate::resolution::Resolution;
+use crate::unknown::ZERO_TIME;
 
 /// Fields that the servers set, or that are read separately because of their types.
 const SKIPPED: &[&str] =
@@ -61,15 +62,13 @@ pub(super) fn set_auth_method(args: &mut Args<'_>) -> Read<Task> {
 
 /// Returns the token of a write, and its lifetime in nanoseconds.
 fn token_of(args: &mut Args<'_>, verb: &str) -> Read<(AclToken, i64)> {
-    /// Version and seconds of Go's zero time.
-    const NEVER: &[u8] = b"\x01\0\0\0\0\0\0\0\0";
     let given = args.nested("ACLToken")?;
     let mut token: AclToken = given.parse(SKIPPED)?;
     args.audit(|| [AuditedObject::new("token", verb, &token.accessor_id, "")]);
     token.expiration_time = given.0.get("ExpirationTime").time();
     // A token whose lifetime is lost would never expire.
     let stated = given.bytes("ExpirationTime")?;
-    if token.expiration_time.is_none() && !stated.is_empty() && !stated.starts_with(NEVER) {
+    if token.expiration_time.is_none() && !stated.is_empty() && !stated.starts_with(ZERO_TIME) {
         return Err(invalid("ExpirationTime must be a time from 1970 on"));
     }
     Ok((token, given.number("ExpirationTTL")?))

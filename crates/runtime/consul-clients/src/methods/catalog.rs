@@ -1,9 +1,9 @@
 //! Methods of `Catalog` and `Health` that need more than a row.
 
 use backend::audited;
-use model::{Deregistration, Registration, ServiceName};
+use model::{Deregistration, ErrorReason, Registration, ServiceName};
 use server::input;
-use server::request::{Form, Query, Write};
+use server::request::{Form, Query, RequestError, Write};
 use telemetry::audit::AuditedObject;
 
 use super::{Task, read, rows, write};
@@ -51,6 +51,15 @@ pub(super) fn instances(args: &mut Args<'_>) -> Read<Task> {
 /// Since Consul 1.19, agents leave it to the servers to remove the unhealthy instances.
 pub(super) fn health(args: &mut Args<'_>) -> Read<Task> {
     let ((service, tags), near, meta) = (selection(args)?, args.near()?, args.meta()?);
+    // Without these fields, the caller would get other instances than it asks for.
+    if !args.text("SamenessGroup")?.is_empty() {
+        return Err(invalid("sameness groups are a Consul Enterprise feature"));
+    }
+    if args.flag("APIGateway")? {
+        let text = "the servers run Concord, which does not find the API gateways of a service \
+                    (APIGateway): query the service of the gateway itself";
+        return Err(RequestError::failed(text).with_reason(ErrorReason::Unsupported));
+    }
     let (passing, shape) = match args.number::<i64>("HealthFilterType")? {
         0 => (false, Shape::Rows("Nodes")),
         1 => (false, Shape::WithoutCritical),

@@ -1,13 +1,14 @@
-//! Tests of the table of methods, with arguments that no agent of Consul would send.
+//! Tests of the table of methods.
 
 use serde_json::json;
 use state::consul_format::for_consul;
 
 use super::*;
 use crate::wire::encode::NEWEST;
+use crate::wire::frame::{split_value, text_field};
 
-fn translate(method: &str, arguments: &model::Json) -> Read<Task> {
-    let settings = Settings {
+fn settings() -> Settings {
+    Settings {
         datacenter: "dc1".to_owned(),
         node: "s1".to_owned(),
         value_bytes_max: 4,
@@ -16,10 +17,21 @@ fn translate(method: &str, arguments: &model::Json) -> Read<Task> {
         wait_max: std::time::Duration::from_secs(600),
         has_key_list_policy: false,
         verifies_server_names: false,
-    };
+    }
+}
+
+fn translated(method: &str, arguments: &model::Json) -> Read<Translated> {
     let mut bytes = Vec::new();
     integers(for_consul(arguments, Type::Any, NEWEST).value).write(&mut bytes).unwrap();
-    Ok(Method::find(method).unwrap().translate(&bytes, &settings, false)?.task)
+    Method::find(method).unwrap().translate(&bytes, &settings(), false)
+}
+
+fn translate(method: &str, arguments: &model::Json) -> Read<Task> {
+    Ok(translated(method, arguments)?.task)
+}
+
+fn unknown(method: &str, arguments: &model::Json) -> String {
+    Vec::from_iter(translated(method, arguments).unwrap().unknown.paths()).join(" ")
 }
 
 /// Reverts the conversion of numbers to floats.
@@ -107,4 +119,47 @@ fn a_wait_is_never_longer_than_the_agent_expects() {
         };
         assert_eq!(options.wait_ms, expected);
     }
+}
+
+#[test]
+fn an_unknown_field_is_found_at_any_depth_if_it_is_set() {
+    let zero = json!({"A": 0, "B": "", "C": false, "D": null, "E": [], "F": {"G": 0}});
+    assert_eq!(unknown("KVS.Get", &zero), "");
+    let set = json!({"A": 1, "B": "b", "C": true, "E": [0], "F": {"G": 1}, "Key": "k"});
+    assert_eq!(unknown("KVS.Get", &set), "A B C E F");
+    assert_eq!(unknown("Session.List", &json!({"Key": "of another method"})), "Key");
+
+    let service = json!({
+        "Service": "web", "AI": {"Role": "mcp-server"}, "Meta": {"own": "key"},
+        "TaggedAddresses": {"lan": {"Address": "10.0.0.1", "Zone": "a"}},
+    });
+    let checks = json!([{"Name": "a", "Rank": 1}, {"Name": "b", "Rank": 2}]);
+    let node = json!({"Node": "n", "Address": "10.0.0.1", "Service": service, "Checks": checks});
+    let expected = "Checks.Rank Service.AI Service.TaggedAddresses.Zone";
+    assert_eq!(unknown("Catalog.Register", &node), expected);
+    let operation = json!({"KV": {"Verb": "set", "DirEnt": {"Key": "a", "TTL": 1}}});
+    assert_eq!(unknown("Txn.Apply", &json!({"Ops": [operation]})), "Ops.KV.DirEnt.TTL");
+}
+
+#[test]
+fn a_caller_cannot_fill_a_report() {
+    let many = (0..1000).map(|number| (format!("F{number}"), 1));
+    let found = unknown("KVS.Get", &model::Json::from_iter(many));
+    assert_eq!(found.split(' ').count(), crate::limits::UNKNOWN_FIELDS_MAX);
+    assert_eq!(unknown("KVS.Get", &json!({"a\nb": 1, "a".repeat(65): 1, "": 1})), "?");
+}
+
+#[test]
+fn the_recorded_calls_of_consul_have_no_unknown_field() {
+    let settings = Settings { value_bytes_max: 512 << 10, operations_max: 128, ..settings() };
+    let mut methods = std::collections::BTreeSet::new();
+    for file in std::fs::read_dir("../../../fuzz/corpus/consul_call").unwrap() {
+        let call = std::fs::read(file.unwrap().path()).unwrap();
+        let (header, arguments) = split_value(&call).unwrap();
+        let method = text_field(header, "ServiceMethod").and_then(Method::find).unwrap();
+        let found = method.translate(arguments, &settings, false).unwrap().unknown;
+        assert_eq!(found, UnknownFields::default(), "{}", method.name);
+        methods.insert(method.name);
+    }
+    assert_eq!(methods.len(), METHODS.len());
 }
