@@ -13,12 +13,13 @@ use model::{CaRoots, ErrorReason, ProxySettings, ServiceKind};
 use proxy::registration::{CentralSettings, Registration, central_settings, sidecar_of};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use xds::EnvoyVersion;
 use xds::bootstrap::{Bootstrap, Fallback, FallbackTls, Prometheus, PrometheusTls, bind_address};
 use xds::draining::{DRAIN_SECONDS, DRAIN_SECONDS_MAX};
 
 use super::grpc_address::{GrpcPorts, Reported};
 use super::redirect_traffic::port;
-use super::{catalog_proxy, gateway};
+use super::{catalog_proxy, envoy_version, gateway};
 use crate::command::{CA_FILE, CA_PATH, Command, HTTP_ADDR, Outcome, Report, Run, SharedFlags};
 use crate::connect::{token, with_agent};
 use crate::flags::{Flag, Parsed, ValueKind};
@@ -63,7 +64,12 @@ const ENVOY_READY_BIND_PORT: Flag = Flag::new(
     ValueKind::Uint,
     "Port for the readiness endpoint at -envoy-ready-bind-address.",
 );
-const ENVOY_VERSION: Flag = Flag::new("envoy-version", ValueKind::Text("string"), COMPATIBLE);
+const ENVOY_VERSION: Flag = Flag::new(
+    "envoy-version",
+    ValueKind::Text("string"),
+    "Version of the Envoy that gets the bootstrap configuration, such as 1.40.2. Set it with \
+     -bootstrap, so that a gateway gets all protections against overload that its version has.",
+);
 const EXPOSE_SERVERS: Flag = Flag::new(
     "expose-servers",
     ValueKind::Bool,
@@ -87,8 +93,11 @@ const GRPC_CA_PATH: Flag = Flag::new(
     "Directory with CA certificates for gRPC with TLS. You can also set this with \
      CONSUL_GRPC_CAPATH.",
 );
-const IGNORE_ENVOY_COMPATIBILITY: Flag =
-    Flag::new("ignore-envoy-compatibility", ValueKind::Bool, COMPATIBLE);
+const IGNORE_ENVOY_COMPATIBILITY: Flag = Flag::new(
+    "ignore-envoy-compatibility",
+    ValueKind::Bool,
+    "Do not run the Envoy binary to detect its version.",
+);
 const MESH_GATEWAY: Flag = Flag::new("mesh-gateway", ValueKind::Bool, "Same as -gateway mesh.");
 const MEMORY_LIMIT: Flag = Flag::new(
     "memory-limit",
@@ -449,12 +458,14 @@ async fn bootstrap(
             .map(|(ca, trust_domain)| (Some(ca), trust_domain))?,
     };
     let datacenter = registration.datacenter.clone().or(this_agent.config.datacenter);
+    let (fallback, memory_limit) = (fallback(&http)?, memory_limit(parsed, is_gateway)?);
     Ok(Bootstrap {
+        version: version(parsed, memory_limit.is_some(), fallback.is_some()),
         datacenter: datacenter.unwrap_or_default(),
         agent,
         agent_ca,
         agent_trust_domain,
-        fallback: fallback(&http)?,
+        fallback,
         agent_node: this_agent.config.node_name,
         ready: ready_address(parsed, client, &registration).await?,
         admin,
@@ -466,11 +477,25 @@ async fn bootstrap(
         config: proxy_config(parsed, &registration)?,
         prometheus: prometheus(parsed)?,
         omits_deprecated_tags: parsed.is_set(OMIT_DEPRECATED_TAGS),
-        memory_limit: memory_limit(parsed, is_gateway)?,
+        memory_limit,
         // A pod has its own addresses, and shared ports spread connections better over the workers.
         has_long_drain: enforces_intentions(&registration) && !has_short_drain(parsed),
         has_exclusive_ports: variable("KUBERNETES_SERVICE_HOST").is_none(),
     })
+}
+
+/// Returns the version of Envoy that the configuration must fit.
+fn version(parsed: &Parsed, has_limit: bool, has_fallback: bool) -> EnvoyVersion {
+    // A printed configuration may be for another Envoy than the one in `$PATH`.
+    let binary = parsed.text(ENVOY_BINARY).or((!parsed.is_set(BOOTSTRAP)).then_some("envoy"));
+    // All other parts are the same in each version.
+    let detects = (has_limit || has_fallback) && !parsed.is_set(IGNORE_ENVOY_COMPATIBILITY);
+    let detected = binary.filter(|_| detects).and_then(envoy_version::detected);
+    let stated = parsed.text(ENVOY_VERSION).and_then(envoy_version::stated);
+    // A program that was written for Consul asks for neither, and may run any Envoy.
+    let is_requested = has_fallback || parsed.text(MEMORY_LIMIT).is_some();
+    let assumed = if is_requested { EnvoyVersion::NEWEST } else { EnvoyVersion::OLDEST };
+    stated.into_iter().chain(detected).min().unwrap_or(assumed)
 }
 
 /// Returns the servers that the operator names in the environment of a pod. `http` is the address

@@ -4,6 +4,7 @@ pub mod ca;
 mod catalog_proxy;
 pub mod config;
 pub mod envoy;
+mod envoy_version;
 pub mod expose;
 mod gateway;
 mod grpc_address;

@@ -22,6 +22,7 @@ mod dns_links;
 mod drain;
 mod drills;
 mod entrypoint;
+mod envoy_versions;
 mod expiry;
 mod floods;
 mod full_disk;

@@ -130,6 +130,8 @@ pub fn bootstrap(
         "-envoy-ready-bind-address=$(POD_IP)",
         &format!("-envoy-ready-bind-port={PORT_READY}"),
     ]);
+    arguments
+        .extend(older_version(&settings.envoy_image).map(|it| format!("-envoy-version=1.{it}")));
     if settings.has_metrics {
         arguments.push(format!("-prometheus-bind-port={}", envoy_metrics::PORT));
     }
@@ -157,6 +159,18 @@ pub fn bootstrap(
         resources: some(resources),
         ..container("envoy-bootstrap", &settings.agent_image, settings)
     }
+}
+
+/// Returns the minor version in the tag of an image, such as `distroless-v1.30.2`, if that is older
+/// than the default. Numbers below the oldest served Envoy are the versions of a custom image.
+fn older_version(image: &str) -> Option<u32> {
+    const OLDEST: u32 = 23;
+    let minor = |word: &str| {
+        word.trim_start_matches('v').strip_prefix("1.")?.split('.').next()?.parse::<u32>().ok()
+    };
+    let (_, tag) = image.split('@').next()?.rsplit('/').next()?.split_once(':')?;
+    let older = OLDEST..minor(model::ENVOY_VERSION)?;
+    tag.split(['-', '_']).filter_map(minor).find(|it| older.contains(it))
 }
 
 /// Returns a probe that succeeds once Envoy has its configuration.
@@ -220,5 +234,28 @@ pub fn container(name: &str, image: &str, settings: &InjectorSettings) -> Contai
             ..unprivileged()
         }),
         ..Default::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_bootstrap_is_written_for_the_version_of_an_older_image() {
+        for (image, expected) in [
+            ("envoyproxy/envoy:v1.30.2", Some("1.30")),
+            ("registry:5000/envoy:distroless-v1.25-latest@sha256:00", Some("1.25")),
+            ("envoy:1.28.7-debian-12", Some("1.28")),
+            (&format!("envoy:v{}", model::ENVOY_VERSION), None),
+            ("registry:5000/envoy", None),
+            ("own/envoy:1.2.0", None),
+        ] {
+            let settings = InjectorSettings { envoy_image: image.into(), ..Default::default() };
+            let resources = Resources::new("1m", "1Mi", "1Mi");
+            let arguments = bootstrap(&settings, "node", "id", resources).args.unwrap();
+            let version = arguments.iter().find_map(|it| it.strip_prefix("-envoy-version="));
+            assert_eq!(version, expected, "{image}");
+        }
     }
 }

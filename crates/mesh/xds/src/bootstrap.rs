@@ -11,6 +11,7 @@ use serde::Deserialize;
 use crate::envoy::{HTTP_MANAGER, address, extension, fixed_cluster, pipe, with_protocol};
 pub use crate::fallback::{Fallback, FallbackTls};
 use crate::limits::PATTERN_SIZE_MAX;
+use crate::versions::{EnvoyVersion, WITH_UNPROBED_ENDPOINTS};
 use crate::{draining, exclusive_ports, stats_tags};
 
 /// Cluster of the agent.
@@ -71,6 +72,8 @@ pub struct Bootstrap {
     /// True if the proxy enforces intentions, and may start with a long drain time. See
     /// [`draining`].
     pub has_long_drain: bool,
+    /// Oldest Envoy that must accept the configuration.
+    pub version: EnvoyVersion,
 }
 
 /// gRPC address of an agent.
@@ -207,7 +210,7 @@ impl Bootstrap {
         if !self.node_name.is_empty() {
             document["node"]["metadata"]["node_name"] = self.node_name.as_str().into();
         }
-        if self.fallback.is_some() {
+        if self.fallback().is_some() {
             document["node"]["metadata"][Fallback::METADATA] = "true".into();
         }
         if self.has_exclusive_ports {
@@ -219,8 +222,7 @@ impl Bootstrap {
                 false.into();
         }
         if let Some(memory) = self.memory_limit {
-            document["overload_manager"] = crate::overload::manager(memory);
-            document["admin"]["ignore_global_conn_limit"] = true.into();
+            crate::overload::limit(&mut document, memory, self.version);
         }
         let interval = flush_interval(settings.envoy_stats_flush_interval.as_deref())?;
         let tracing =
@@ -235,6 +237,11 @@ impl Bootstrap {
             }
         }
         Ok(document)
+    }
+
+    /// Returns the fallback, unless Envoy would probe the servers and take them for failed.
+    fn fallback(&self) -> Option<&Fallback> {
+        self.fallback.as_ref().filter(|_| self.version >= WITH_UNPROBED_ENDPOINTS)
     }
 
     fn static_resources(&self, settings: &Settings) -> Result<Json, BootstrapError> {
@@ -270,7 +277,7 @@ impl Bootstrap {
             listeners.push(page_listener("envoy_ready", bind, ADMIN, &[("/ready", "/ready")]));
         }
         if self.memory_limit.is_some() {
-            listeners.iter_mut().for_each(crate::overload::exempt);
+            listeners.iter_mut().for_each(|it| crate::overload::exempt(it, self.version));
         }
         if !listeners.is_empty() {
             clusters.push(cluster(ADMIN, &socket(self.admin)));
@@ -325,7 +332,7 @@ impl Bootstrap {
             }
             agent["transport_socket"] = extension("tls", message, tls);
         }
-        if let (Some(fallback), AgentAddress::Tcp(host, _)) = (&self.fallback, &self.agent) {
+        if let (Some(fallback), AgentAddress::Tcp(host, _)) = (self.fallback(), &self.agent) {
             fallback.add_to(&mut agent, host);
         }
         agent
@@ -488,6 +495,7 @@ mod tests {
             memory_limit: None,
             has_exclusive_ports: false,
             has_long_drain: false,
+            version: EnvoyVersion::NEWEST,
             agent_ca: None,
             agent_trust_domain: None,
             agent_node: None,
@@ -553,6 +561,37 @@ mod tests {
         );
         assert_eq!(names(&document["static_resources"]["listeners"]), ["envoy_prometheus_metrics"]);
         assert_eq!(names(&document["stats_sinks"]), ["envoy.stat_sinks.dog_statsd"]);
+    }
+
+    #[test]
+    fn a_version_gets_only_its_own_fields_and_keeps_its_limits() {
+        // Each text with the first and the last minor version that gets it.
+        let texts = [
+            ("max_heap_size_bytes", 23, 41),
+            ("stop_accepting_requests", 23, 41),
+            ("reject_incoming_connections", 23, 25),
+            ("loadshed_points", 26, 41),
+            (r#""overload.global_downstream_max_connections":32768"#, 23, 27),
+            ("resource_monitors.global_downstream_max_connections", 28, 41),
+            ("bypass_overload_manager", 31, 41),
+            ("disable_active_health_check", 25, 41),
+            (Fallback::METADATA, 25, 41),
+        ];
+        for minor in 23..=41 {
+            let host = "servers".to_owned();
+            let gateway = Bootstrap {
+                version: EnvoyVersion::parse(&format!("v1.{minor}.0-dev")).unwrap(),
+                memory_limit: Some(1 << 30),
+                ready: Some(([127, 0, 0, 1], 8443).into()),
+                fallback: Some(Fallback { host, port: 8504, tls: None, probe_port: 8500 }),
+                ..bootstrap(json!({}))
+            };
+            let document = gateway.document(&|_| None).unwrap().to_string();
+            for (text, first, last) in texts {
+                let expected = (first..=last).contains(&minor);
+                assert_eq!(document.contains(text), expected, "{text} in 1.{minor}");
+            }
+        }
     }
 
     #[test]

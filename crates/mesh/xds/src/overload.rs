@@ -7,9 +7,14 @@ use model::Json;
 
 use crate::envoy::extension;
 use crate::limits::{EDGE_HEAD_TIMEOUT, GATEWAY_CONNECTION_BYTES, PAGE_CONNECTIONS_MAX};
+use crate::versions::{
+    EnvoyVersion, WITH_CONNECTION_MONITOR, WITH_LOAD_SHED_POINTS, WITH_OVERLOAD_BYPASS,
+};
 
 const HEAP: &str = "envoy.resource_monitors.fixed_heap";
 const CONNECTIONS: &str = "envoy.resource_monitors.global_downstream_max_connections";
+/// Runtime setting that limits the connections without that monitor.
+const CONNECTIONS_SETTING: &str = "overload.global_downstream_max_connections";
 
 /// Share of the memory from which timeouts get shorter.
 const PRESSED: f64 = 0.6;
@@ -22,8 +27,8 @@ const CROWDED: (f64, f64) = (0.8, 0.9);
 /// Shortest timeout.
 const TIMEOUT_MIN: &str = "2s";
 
-/// Returns the overload manager for an Envoy with this memory, in bytes.
-pub(crate) fn manager(memory: u64) -> Json {
+/// Limits a bootstrap configuration to this memory, in bytes.
+pub(crate) fn limit(bootstrap: &mut Json, memory: u64, version: EnvoyVersion) {
     let from = |share: f64| json!([{"name": HEAP, "threshold": {"value": share}}]);
     let between = |name: &str, (start, end): (f64, f64)| json!({"name": name, "scaled": {"scaling_threshold": start, "saturation_threshold": end}});
     let action = |name: &str, triggers: Json| json!({"name": format!("envoy.overload_actions.{name}"), "triggers": triggers});
@@ -38,44 +43,61 @@ pub(crate) fn manager(memory: u64) -> Json {
         "envoy.config.overload.v3.ScaleTimersOverloadActionConfig",
         json!({"timer_scale_factors": timers}),
     );
-    timeouts["triggers"] = json!([between(HEAP, (PRESSED, FULL)), between(CONNECTIONS, CROWDED)]);
-    // Open connections can also grow, so it is not enough to refuse new ones.
-    let points = [
-        "tcp_listener_accept",
-        "tcp_proxy_on_data",
-        "http1_server_abort_dispatch",
-        "http2_server_go_away_and_close_on_dispatch",
+    let mut monitors = vec![extension(
+        HEAP,
+        "envoy.extensions.resource_monitors.fixed_heap.v3.FixedHeapConfig",
+        json!({"max_heap_size_bytes": memory}),
+    )];
+    let mut pressures = vec![between(HEAP, (PRESSED, FULL))];
+    let connections = memory / GATEWAY_CONNECTION_BYTES;
+    if version >= WITH_CONNECTION_MONITOR {
+        monitors.push(extension(
+            CONNECTIONS,
+            "envoy.extensions.resource_monitors.downstream_connections.v3.DownstreamConnectionsConfig",
+            json!({"max_active_downstream_connections": connections}),
+        ));
+        pressures.push(between(CONNECTIONS, CROWDED));
+    } else {
+        bootstrap["layered_runtime"]["layers"][0]["static_layer"][CONNECTIONS_SETTING] =
+            connections.into();
+    }
+    timeouts["triggers"] = pressures.into();
+    let mut actions = vec![
+        action("shrink_heap", from(PRESSED)),
+        timeouts,
+        action("reset_high_memory_stream", json!([between(HEAP, (FULL, EXHAUSTED))])),
+        action("stop_accepting_requests", from(EXHAUSTED)),
     ];
-    let point = |name| json!({"name": format!("envoy.load_shed_points.{name}"), "triggers": from(EXHAUSTED)});
-    json!({
+    let mut manager = json!({
         "refresh_interval": "0.1s",
-        "resource_monitors": [
-            extension(
-                HEAP,
-                "envoy.extensions.resource_monitors.fixed_heap.v3.FixedHeapConfig",
-                json!({"max_heap_size_bytes": memory}),
-            ),
-            extension(
-                CONNECTIONS,
-                "envoy.extensions.resource_monitors.downstream_connections.v3.DownstreamConnectionsConfig",
-                json!({"max_active_downstream_connections": memory / GATEWAY_CONNECTION_BYTES}),
-            ),
-        ],
+        "resource_monitors": monitors,
         // Streams that buffer 64 KiB or more can be reset.
         "buffer_factory_config": {"minimum_account_to_track_power_of_two": 16},
-        "actions": [
-            action("shrink_heap", from(PRESSED)),
-            timeouts,
-            action("reset_high_memory_stream", json!([between(HEAP, (FULL, EXHAUSTED))])),
-            action("stop_accepting_requests", from(EXHAUSTED)),
-        ],
-        "loadshed_points": points.map(point),
-    })
+    });
+    if version >= WITH_LOAD_SHED_POINTS {
+        // Open connections can also grow, so it is not enough to refuse new ones. Envoy ignores the
+        // points that it lacks.
+        let points = [
+            "tcp_listener_accept",
+            "tcp_proxy_on_data",
+            "http1_server_abort_dispatch",
+            "http2_server_go_away_and_close_on_dispatch",
+        ];
+        let point = |name| json!({"name": format!("envoy.load_shed_points.{name}"), "triggers": from(EXHAUSTED)});
+        manager["loadshed_points"] = json!(points.map(point));
+    } else {
+        actions.push(action("reject_incoming_connections", from(EXHAUSTED)));
+    }
+    manager["actions"] = actions.into();
+    bootstrap["overload_manager"] = manager;
+    bootstrap["admin"]["ignore_global_conn_limit"] = true.into();
 }
 
 /// Gives a listener for readiness or metrics its own limits, so that it answers during an overload.
-pub(crate) fn exempt(listener: &mut Json) {
-    listener["bypass_overload_manager"] = true.into();
+pub(crate) fn exempt(listener: &mut Json, version: EnvoyVersion) {
+    if version >= WITH_OVERLOAD_BYPASS {
+        listener["bypass_overload_manager"] = true.into();
+    }
     listener["ignore_global_conn_limit"] = true.into();
     let filters = &mut listener["filter_chains"][0]["filters"];
     let mut manager = filters[0].take();

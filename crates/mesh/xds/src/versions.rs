@@ -4,6 +4,9 @@
 //! Each field that Concord writes is either in [`OLDEST`], or has a row in [`PROTECTIONS`] or
 //! [`NEWER_FIELDS`]. A rule that most proxies need has another form for older versions instead, as
 //! in [`embed_intentions`].
+//!
+//! An unknown field in the bootstrap configuration is fatal, so that only has the fields of its
+//! version.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -33,6 +36,14 @@ const WITH_NETWORK_FILTERS: EnvoyVersion = EnvoyVersion(1, 28);
 const WITHOUT_INTERNAL_CALLERS: EnvoyVersion = EnvoyVersion(1, 33);
 /// First version with the logger of [`call_metrics`]. Older ones would reject its listener.
 const WITH_CALL_METRICS: EnvoyVersion = EnvoyVersion(1, 39);
+/// First version that can exclude an endpoint from the probes of its cluster.
+pub(crate) const WITH_UNPROBED_ENDPOINTS: EnvoyVersion = EnvoyVersion(1, 25);
+/// First version with `loadshed_points`.
+pub(crate) const WITH_LOAD_SHED_POINTS: EnvoyVersion = EnvoyVersion(1, 26);
+/// First version whose listeners obey the resource monitor for connections.
+pub(crate) const WITH_CONNECTION_MONITOR: EnvoyVersion = EnvoyVersion(1, 28);
+/// First version with `bypass_overload_manager`.
+pub(crate) const WITH_OVERLOAD_BYPASS: EnvoyVersion = EnvoyVersion(1, 31);
 
 /// Fields without which a listener or a route table could allow more, so that it is closed.
 const PROTECTIONS: [&str; 5] = [
@@ -56,7 +67,8 @@ struct NewerField {
 const NEWER_FIELDS: [NewerField; 8] = [
     NewerField {
         name: "additional_addresses",
-        since: EnvoyVersion(1, 28),
+        // Static clusters ignore it until then.
+        since: EnvoyVersion(1, 31),
         harmless: None,
         effect: "a program that only listens on the address of its pod gets no calls",
     },
@@ -129,6 +141,8 @@ impl fmt::Display for EnvoyVersion {
 impl EnvoyVersion {
     /// Version that has all fields.
     pub const NEWEST: Self = Self(u32::MAX, 0);
+    /// Oldest version that is served. All later ones accept its bootstrap configuration.
+    pub const OLDEST: Self = OLDEST;
     /// Version of a proxy that reports none. It is older than all others.
     const UNKNOWN: Self = Self(0, 0);
 
@@ -137,6 +151,13 @@ impl EnvoyVersion {
     pub fn of(node: &Node) -> Self {
         let reported = node.user_agent_build_version.as_ref().and_then(|build| build.version);
         reported.map_or(Self::UNKNOWN, |it| Self(it.major_number, it.minor_number))
+    }
+
+    /// Parses a version such as `1.40`, `v1.40.2` or `1.41.0-dev`.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        let mut numbers = text.trim_start_matches('v').split(['.', '-']).map(|it| it.parse().ok());
+        Some(Self(numbers.next()??, numbers.next()??))
     }
 
     /// Returns whether the proxy may get listeners. Refusing its stream instead would leave it with
@@ -344,6 +365,13 @@ mod tests {
         let mesh = Mesh::new(ServiceKind::ConnectProxy, json!({}));
         assert!(listeners(&mesh, 32).contains(r#""internal_address_config":{"cidr_ranges""#));
         assert!(!listeners(&mesh, 33).contains("cidr_ranges"));
+    }
+
+    #[test]
+    fn before_1_31_a_cluster_lacks_the_address_of_its_pod() {
+        let cluster = json!({"endpoint": {"additional_addresses": [{}]}});
+        let is_lacked = |minor| EnvoyVersion(1, minor).lacks(&cluster) != LackedFields::default();
+        assert_eq!([28, 30, 31].map(is_lacked), [true, true, false]);
     }
 
     #[test]
