@@ -7,6 +7,26 @@ use anyhow::{Context as _, Result, ensure};
 
 use crate::cgroup::MemoryCgroup;
 
+/// Declares two tests for a function that checks Concord, and also compares it with the real Consul
+/// if it gets that. The comparison is ignored by default, so that it never passes without running.
+#[macro_export]
+macro_rules! with_and_without_consul {
+    ($test:ident) => {
+        mod $test {
+            #[test]
+            fn without_consul() {
+                super::$test(None);
+            }
+
+            #[test]
+            #[ignore = "needs Consul in CONCORD_ORACLE"]
+            fn with_consul() {
+                super::$test(Some(&$crate::Program::required_oracle()));
+            }
+        }
+    };
+}
+
 /// A `consul` program.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Program {
@@ -47,19 +67,24 @@ impl Program {
         Self::oracle().expect("set CONCORD_ORACLE to the path of a Consul binary")
     }
 
-    /// Returns the real Consul in `CONCORD_ORACLE`. Prints a message and returns `None` if the
-    /// variable is not set.
+    /// Returns Consul 1.16 for an ignored test that `cargo xtask reference` runs.
     ///
     /// # Panics
-    /// Panics when the file does not exist.
+    /// Panics unless `CONCORD_ORACLE` is that version.
     #[must_use]
-    pub fn oracle() -> Option<Self> {
-        let Some(path) = std::env::var_os("CONCORD_ORACLE").map(PathBuf::from) else {
-            println!(
-                "skipped: CONCORD_ORACLE is not set, so nothing is compared with the real Consul"
-            );
-            return None;
-        };
+    pub fn reference() -> Self {
+        let consul = Self::required_oracle();
+        assert_eq!(
+            consul.version(),
+            (1, 16),
+            "this needs Consul 1.16; see `cargo xtask reference`"
+        );
+        consul
+    }
+
+    /// Returns the real Consul in `CONCORD_ORACLE`; `None` if the variable is not set.
+    pub(crate) fn oracle() -> Option<Self> {
+        let path = PathBuf::from(std::env::var_os("CONCORD_ORACLE")?);
         assert!(path.is_file(), "CONCORD_ORACLE is {}, which does not exist", path.display());
         Some(Self { path, is_oracle: true, memory_mb: None, cgroup: None })
     }

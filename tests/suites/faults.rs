@@ -53,7 +53,7 @@ fn what_is_promised_holds_in_a_network_that_fails() {
     let seed = number("FAULTS_SEED").unwrap_or(1);
     // For the real Consul, anomalies are only printed.
     if number("FAULTS_OF_CONSUL").is_some() {
-        let oracle = Program::oracle().expect("CONCORD_ORACLE names it");
+        let oracle = Program::required_oracle();
         run(&oracle, seed, "?consistent");
         return;
     }

@@ -5,12 +5,22 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 
+use crate::kubernetes::consul_k8s;
 use crate::{conda, mesh, runner, stage};
 
 /// Environment variable with the path of the Consul binary.
 pub const VARIABLE: &str = "CONCORD_ORACLE";
 /// Tests of `conformance` that do not depend on the responses of Consul 1.8.7.
 const TESTS: [&str; 4] = ["recorded::", "migration", "_interop::", "metrics::"];
+/// Test that also needs Consul Dataplane.
+const WITH_DATAPLANE: &str = "::dataplanes_move_to_the_new_servers_";
+/// Tests that fail with Consul 1.8.7, so that only this command runs them.
+pub const OWN_TESTS: [&str; 4] = [
+    "mesh_migration::",
+    "::consul_answers_as_recorded",
+    "::the_servers_move_first_",
+    WITH_DATAPLANE,
+];
 
 /// Returns the Consul binary that the user has named, if any.
 ///
@@ -33,6 +43,11 @@ pub fn run_command() -> Result<()> {
         let vault = conda::program("vault", crate::programs::VAULT)?;
         let mut command = runner::tests("conformance", 4)?;
         command.env(VARIABLE, &consul).env("CONCORD_ENVOY", envoy).env("CONCORD_VAULT", vault);
-        log.run(runner::select(command.arg("--include-ignored"), &TESTS))
+        runner::select(command.arg("--include-ignored"), &TESTS);
+        if std::env::var_os(consul_k8s::VARIABLE).is_some() {
+            return log.run(&mut command);
+        }
+        log.run(command.args(["--skip", WITH_DATAPLANE]))?;
+        runner::report_ignored(log, "conformance", &[WITH_DATAPLANE])
     })
 }

@@ -4,6 +4,7 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 
+use crate::stage::Log;
 use crate::{cargo, debian, shell};
 
 /// Environment variable that selects tests: parts of their names, separated by commas.
@@ -43,6 +44,11 @@ pub fn with_options(mut command: Command, at_once: usize) -> Result<Command> {
 /// Adds arguments that select tests, unless the user has selected others.
 pub fn select<'a>(command: &'a mut Command, selection: &[&str]) -> &'a mut Command {
     if filter().is_empty() { command.args(selection) } else { command }
+}
+
+/// Shows ignored tests with their reasons in the log. A run that skips them does not list them.
+pub fn report_ignored(log: &Log, program: &str, words: &[&str]) -> Result<()> {
+    if filter().is_empty() { log.run(tests(program, 1)?.args(words)) } else { Ok(()) }
 }
 
 /// Returns the arguments of a test program that select a group, if any, and apply [`FILTER`].

@@ -169,7 +169,7 @@ fn the_watch_of_a_lock_resumes_when_a_relay_drops_the_flows_between_datacenters(
 #[test]
 #[ignore = "needs Consul in CONCORD_ORACLE"]
 fn slow_and_stuck_links_beside_the_real_consul() {
-    for program in [Some(Program::ours()), Program::oracle()].into_iter().flatten() {
+    for program in [Program::ours(), Program::required_oracle()] {
         // 20 MB at 10 Mbit/s.
         read_beside_small_requests(program.clone(), 40, 1_250_000, usize::MAX);
         lose_lock_on_client_agent(program);

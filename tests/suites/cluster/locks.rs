@@ -73,11 +73,11 @@ fn the_command_reports_its_steps_and_the_exit_status_of_its_child() {
     );
 }
 
-#[test]
-fn one_at_a_time_beside_the_real_consul() {
+tests::with_and_without_consul!(one_at_a_time_beside_the_real_consul);
+
+fn one_at_a_time_beside_the_real_consul(consul: Option<&Program>) {
     let ours = Program::ours();
-    let theirs = Program::oracle();
-    let server = theirs.unwrap_or_else(|| ours.clone());
+    let server = consul.unwrap_or(&ours).clone();
     for program in [&ours, &server] {
         let agent = Agent::server(program, &["-node=n1"]);
         agent.wait_until_registered("n1");
@@ -306,9 +306,10 @@ fn no_process_of_the_child_outlives_the_lock() {
     }
 }
 
-#[test]
-fn a_session_lasts_twice_its_ttl_as_in_consul() {
-    for program in Program::oracle().into_iter().chain([Program::ours()]) {
+tests::with_and_without_consul!(a_session_lasts_twice_its_ttl_as_in_consul);
+
+fn a_session_lasts_twice_its_ttl_as_in_consul(consul: Option<&Program>) {
+    for program in consul.cloned().into_iter().chain([Program::ours()]) {
         let agent = Agent::server(&program, &["-node=n1", "-hcl=session_ttl_min = \"1s\""]);
         agent.wait_until_registered("n1");
         let started = Instant::now();

@@ -442,14 +442,15 @@ fn a_proxy_refuses_certificates_of_another_mesh() {
     call(&leaf(&there, "web")).expect_err("a caller of another mesh is refused");
 }
 
+tests::with_and_without_consul!(without_an_intention_the_default_policy_decides);
+
 /// Checks that the permissions of the one who asks do not decide about others.
-#[test]
-fn without_an_intention_the_default_policy_decides() {
+fn without_an_intention_the_default_policy_decides(consul: Option<&Program>) {
     let management = "5d9c3d3e-0e0f-4a6c-9d6a-6a1f2b3c4d5e";
     let acl = format!(
         "-hcl=acl {{ enabled = true default_policy = \"deny\" tokens {{ master = {management:?} }} }}"
     );
-    for program in std::iter::once(Program::ours()).chain(Program::oracle()) {
+    for program in std::iter::once(Program::ours()).chain(consul.cloned()) {
         let agent = Agent::server(&program, &[MESH, &acl, "-hcl=primary_datacenter = \"dc1\""]);
         let send_request = |method: &str, path: &str, token: &str, body: &Value| {
             let (headers, body) = ([("X-Consul-Token", token)], body.to_string());

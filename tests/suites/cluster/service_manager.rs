@@ -141,8 +141,9 @@ fn wait_while_ignored(agent: &Agent, signal: Signal) {
     });
 }
 
-#[test]
-fn exit_codes_are_as_consuls() {
+tests::with_and_without_consul!(exit_codes_are_as_consuls);
+
+fn exit_codes_are_as_consuls(consul: Option<&Program>) {
     let (server, client): (&[&str], &[&str]) = (&["-server", "-bootstrap-expect=1"], &[]);
     for (flags, signal, expected) in [
         (server, Some(Signal::SIGTERM), 1),
@@ -157,11 +158,11 @@ fn exit_codes_are_as_consuls() {
             Some(expected),
             "{flags:?}, {signal:?}"
         );
-        if let Some(oracle) = Program::oracle() {
+        if let Some(oracle) = consul {
             // Consul installs its signal handlers after its start message, and does not report when
             // it has done so.
             let code = eventually("Consul to handle the signal", TIMEOUT, || {
-                exit_code(&oracle, flags, signal).ok_or_else(|| "the signal killed it".to_owned())
+                exit_code(oracle, flags, signal).ok_or_else(|| "the signal killed it".to_owned())
             });
             assert_eq!(code, expected, "Consul: {flags:?}, {signal:?}");
         }

@@ -115,11 +115,10 @@ fn a_write_is_applied_once_or_reported() {
 
 /// The programs are tested alternately, so that other load on the machine affects both.
 #[test]
-#[ignore = "needs root"]
+#[ignore = "needs root, and Consul in CONCORD_ORACLE"]
 fn a_forwarded_read_takes_one_round_trip() {
     let wan = Wan::new(2, ONE_WAY);
-    let programs: Vec<Program> =
-        [Some(Program::ours()), Program::oracle()].into_iter().flatten().collect();
+    let programs = [Program::ours(), Program::required_oracle()];
     let datacenters: Vec<[Agent; 2]> = programs
         .iter()
         .zip(1..)

@@ -133,16 +133,17 @@ fn requests_of(program: &Program) -> Value {
     serde_json::from_str(&text.replace(&port.to_string(), "PORT")).expect("JSON")
 }
 
-#[test]
-fn requests_are_those_of_consul() {
+tests::with_and_without_consul!(requests_are_those_of_consul);
+
+fn requests_are_those_of_consul(consul: Option<&Program>) {
     let ours = requests_of(&Program::ours());
     let [requests, outputs] = [&ours[0], &ours[1]];
     assert!(requests.get("GET /moved?x=1 HTTP/1.1").is_some(), "{requests:#}");
     assert!(!requests["GET /far HTTP/1.1"].to_string().contains("mine"), "{requests:#}");
     assert_eq!(outputs[8], "HTTP GET http://127.0.0.1:PORT/gzip: 200 OK Output: packed");
-    if let Some(oracle) = Program::oracle() {
+    if let Some(oracle) = consul {
         // Concord hides the query in the output of a check, because it can be a secret.
-        let theirs = format!("{:#}", requests_of(&oracle)).replace("?a=b: 200", "?***: 200");
+        let theirs = format!("{:#}", requests_of(oracle)).replace("?a=b: 200", "?***: 200");
         assert_eq!(format!("{ours:#}"), theirs);
     }
 }
@@ -163,8 +164,9 @@ fn proxied_requests(program: &Program) -> Value {
     run(program, &environment, &checks, &requests)[0].clone()
 }
 
-#[test]
-fn credentials_and_proxies_are_used_as_consul_does() {
+tests::with_and_without_consul!(credentials_and_proxies_are_used_as_consul_does);
+
+fn credentials_and_proxies_are_used_as_consul_does(consul: Option<&Program>) {
     let ours = proxied_requests(&Program::ours());
     let secret = ours["GET /secret HTTP/1.1"].to_string();
     assert!(
@@ -174,10 +176,10 @@ fn credentials_and_proxies_are_used_as_consul_does() {
     );
     assert!(ours.get("GET http://web.example:8080/up?x=1 HTTP/1.1").is_some(), "{ours:#}");
     assert!(ours.get("CONNECT secure.example:443 HTTP/1.1").is_some(), "{ours:#}");
-    if let Some(oracle) = Program::oracle() {
+    if let Some(oracle) = consul {
         // The name of the HTTP library in the tunnel request is not relevant.
         let theirs =
-            format!("{:#}", proxied_requests(&oracle)).replace("Go-http-client/1.1", "Consul");
+            format!("{:#}", proxied_requests(oracle)).replace("Go-http-client/1.1", "Consul");
         assert_eq!(format!("{ours:#}"), theirs);
     }
 }

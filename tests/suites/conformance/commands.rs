@@ -31,8 +31,8 @@ fn run(
     (text(&output.stdout), text(&output.stderr), output.status.code())
 }
 
-fn programs() -> Vec<Program> {
-    std::iter::once(Program::ours()).chain(Program::oracle()).collect()
+fn programs(consul: Option<&Program>) -> Vec<Program> {
+    std::iter::once(Program::ours()).chain(consul.cloned()).collect()
 }
 
 /// Starts a server with `consul exec` enabled and waits until its own node can have sessions.
@@ -45,13 +45,14 @@ fn start_with_exec(program: &Program) -> Agent {
     agent
 }
 
-#[test]
-fn exec_of_either_program_runs_on_agents_of_either() {
+tests::with_and_without_consul!(exec_of_either_program_runs_on_agents_of_either);
+
+fn exec_of_either_program_runs_on_agents_of_either(consul: Option<&Program>) {
     let dir = tempfile::tempdir().unwrap();
-    for agent_program in programs() {
+    for agent_program in programs(consul) {
         let agent = start_with_exec(&agent_program);
         let address = agent.address().port(8500).to_string();
-        for program in programs() {
+        for program in programs(consul) {
             for (arguments, lines, code) in [
                 (
                     &["exec", "echo a; echo b >&2; exit 3"][..],
@@ -137,10 +138,11 @@ fn scripts_come_from_the_standard_input() {
     assert_eq!(output.status.code(), Some(2), "{out}");
 }
 
-#[test]
-fn monitor_follows_the_log_and_ends_clean() {
+tests::with_and_without_consul!(monitor_follows_the_log_and_ends_clean);
+
+fn monitor_follows_the_log_and_ends_clean(consul: Option<&Program>) {
     let dir = tempfile::tempdir().unwrap();
-    for agent_program in programs() {
+    for agent_program in programs(consul) {
         let agent = Agent::server(&agent_program, &["-node=n1"]);
         let address = agent.address().port(8500).to_string();
         for (json, signal) in [(false, Signal::SIGINT), (true, Signal::SIGTERM)] {
@@ -181,12 +183,13 @@ fn monitor_follows_the_log_and_ends_clean() {
     }
 }
 
-#[test]
-fn debug_archives_have_everything_but_tokens() {
+tests::with_and_without_consul!(debug_archives_have_everything_but_tokens);
+
+fn debug_archives_have_everything_but_tokens(consul: Option<&Program>) {
     let acl = format!(
         "-hcl=acl {{ enabled = true default_policy = \"deny\" tokens {{ master = \"{TOKEN}\" agent = \"{TOKEN}\" }} }}"
     );
-    for agent_program in programs() {
+    for agent_program in programs(consul) {
         let agent = Agent::server(&agent_program, &["-node=n1", &acl]);
         let address = agent.address().port(8500).to_string();
         let dir = tempfile::tempdir().unwrap();
@@ -282,14 +285,15 @@ fn debug_refuses_what_it_cannot_do() {
     assert!(code == Some(0) && dir.path().join("left/agent.json").is_file());
 }
 
+tests::with_and_without_consul!(certificates_of_either_program_are_good_for_both);
+
 /// Each program creates a CA, each creates certificates with both CAs, and each agent uses all of
 /// them.
-#[test]
-fn certificates_of_either_program_are_good_for_both() {
+fn certificates_of_either_program_are_good_for_both(consul: Option<&Program>) {
     use std::os::unix::fs::PermissionsExt as _;
     let dir = tempfile::tempdir().unwrap();
     let nowhere = "127.0.0.1:1";
-    for (number, creator) in programs().into_iter().enumerate() {
+    for (number, creator) in programs(consul).into_iter().enumerate() {
         let domain = format!("-domain=d{number}");
         let (out, err, code) =
             run(&creator, nowhere, dir.path(), &["tls", "ca", "create", &domain]);
@@ -298,7 +302,7 @@ fn certificates_of_either_program_are_good_for_both() {
         assert_eq!(code, Some(0));
         let again = run(&creator, nowhere, dir.path(), &["tls", "ca", "create", &domain]);
         assert_eq!(again, (String::new(), format!("{} already exists.\n", files[0]), Some(1)));
-        for (index, signer) in programs().into_iter().enumerate() {
+        for (index, signer) in programs(consul).into_iter().enumerate() {
             for role in ["server", "client", "cli"] {
                 let flag = format!("-{role}");
                 let (out, err, code) =
@@ -318,14 +322,14 @@ fn certificates_of_either_program_are_good_for_both() {
                     assert_eq!(std::fs::metadata(key).unwrap().permissions().mode() & 0o777, 0o600);
                 }
             }
-            serve(dir.path(), number, index);
+            serve(consul, dir.path(), number, index);
         }
     }
 }
 
 /// Starts agents of both programs with one certificate and sends requests over HTTPS with clients
 /// of both, which use client certificates.
-fn serve(dir: &Path, ca: usize, index: usize) {
+fn serve(consul: Option<&Program>, dir: &Path, ca: usize, index: usize) {
     let path = |name: &str| dir.join(name).display().to_string();
     let server = format!("dc1-server-d{ca}-{index}");
     let hcl = format!(
@@ -334,9 +338,9 @@ fn serve(dir: &Path, ca: usize, index: usize) {
         path(&format!("{server}.pem")),
         path(&format!("{server}-key.pem"))
     );
-    for agent_program in programs() {
+    for agent_program in programs(consul) {
         let agent = Agent::server(&agent_program, &["-node=n1", &hcl]);
-        for program in programs() {
+        for program in programs(consul) {
             let output = Command::new(program.path())
                 .args(["catalog", "datacenters"])
                 .env("CONSUL_HTTP_ADDR", agent.address().port(8501).to_string())
@@ -353,8 +357,9 @@ fn serve(dir: &Path, ca: usize, index: usize) {
     }
 }
 
-#[test]
-fn certificates_are_refused_as_by_consul() {
+tests::with_and_without_consul!(certificates_are_refused_as_by_consul);
+
+fn certificates_are_refused_as_by_consul(consul: Option<&Program>) {
     let dir = tempfile::tempdir().unwrap();
     let ours = Program::ours();
     let nowhere = "127.0.0.1:1";
@@ -367,7 +372,7 @@ fn certificates_are_refused_as_by_consul() {
         run(&ours, nowhere, dir.path(), &["tls", "ca", "create", "-name-constraint"]).2,
         Some(0)
     );
-    for program in programs() {
+    for program in programs(consul) {
         for (arguments, text) in [
             (&[][..], "Please provide either -server, -client, or -cli"),
             (&["-server", "-client"], "Please provide either -server, -client, or -cli"),
@@ -601,20 +606,21 @@ fn misspelled_names_get_a_suggestion() {
     }
 }
 
+tests::with_and_without_consul!(agents_are_reached_by_every_kind_of_address);
+
 /// Tests Unix sockets, TLS, and the environment variables for them.
-#[test]
-fn agents_are_reached_by_every_kind_of_address() {
+fn agents_are_reached_by_every_kind_of_address(consul: Option<&Program>) {
     let dir = tempfile::tempdir().unwrap();
     let socket = dir.path().join("http.sock");
     let hcl = format!("-hcl=addresses {{ http = \"unix://{}\" }}", socket.display());
-    let agents: Vec<Agent> = programs()
+    let agents: Vec<Agent> = programs(consul)
         .iter()
         .map(|program| Agent::start(program, &["-server", "-bootstrap-expect=1", &hcl]))
         .take(1)
         .collect();
     assert_eq!(agents.len(), 1);
     let address = format!("unix://{}", socket.display());
-    for program in programs() {
+    for program in programs(consul) {
         eventually("an answer over the socket", TIMEOUT, || {
             let (out, err, _) = run(&program, &address, dir.path(), &["catalog", "datacenters"]);
             if out == "dc1\n" { Ok(()) } else { Err(err) }

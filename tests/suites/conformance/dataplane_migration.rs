@@ -15,11 +15,11 @@ use nix::unistd::Pid;
 use serde_json::{Value, json};
 use tests::jwt::Signer;
 use tests::proxies::{envoy_binary, http_at};
-use tests::{Agent, Cluster, LoopbackAddress, Running, eventually, text_of};
+use tests::{Agent, Cluster, LoopbackAddress, Program, Running, eventually, text_of};
 use xds::Kind;
 
 use crate::live_migration::{Datacenter, MANAGEMENT, complete, following_with};
-use crate::mesh_migration::{GRPC, SetOnDrop, check_calls, reference};
+use crate::mesh_migration::{GRPC, SetOnDrop, check_calls};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 /// Name of the auth method.
@@ -192,13 +192,11 @@ fn until_connected(cluster: &Cluster, count: usize) {
 }
 
 #[test]
-#[ignore = "needs Consul in CONCORD_ORACLE"]
+#[ignore = "needs Consul 1.16, and Consul Dataplane in CONCORD_CONSUL_PROGRAMS"]
 fn dataplanes_move_to_the_new_servers_without_a_failed_call() {
-    let Some(programs) = std::env::var_os("CONCORD_CONSUL_PROGRAMS") else {
-        return println!("skipped: CONCORD_CONSUL_PROGRAMS is not set");
-    };
-    let Some(consul) = reference() else { return };
-    let mut datacenter = Datacenter::start(consul, 3);
+    let programs = std::env::var_os("CONCORD_CONSUL_PROGRAMS")
+        .expect("set CONCORD_CONSUL_PROGRAMS to a directory with consul-dataplane");
+    let mut datacenter = Datacenter::start(Program::reference(), 3);
     let old = &datacenter.old.servers[0];
     let kubelet = Kubelet {
         program: PathBuf::from(programs).join("consul-dataplane"),

@@ -65,19 +65,20 @@ fn login(agent: &Agent, method: &str, bearer: &str) -> Result<Value, (u16, Strin
 }
 
 /// Returns both programs, or only Concord.
-fn programs() -> Vec<Program> {
-    [Some(Program::ours()), Program::oracle()].into_iter().flatten().collect()
+fn programs(consul: Option<&Program>) -> Vec<Program> {
+    [Some(Program::ours()), consul.cloned()].into_iter().flatten().collect()
 }
 
-#[test]
-fn tokens_of_an_issuer_with_a_key_set() {
+tests::with_and_without_consul!(tokens_of_an_issuer_with_a_key_set);
+
+fn tokens_of_an_issuer_with_a_key_set(consul: Option<&Program>) {
     let signer = Arc::new(Mutex::new(Signer::new()));
     let shared_signer = Arc::clone(&signer);
     let issuer = HttpsServer::start(move |request| match request.path.as_str() {
         "/keys" => (200, shared_signer.lock().expect("nobody panicked").key_set()),
         _ => (404, String::new()),
     });
-    for program in programs() {
+    for program in programs(consul) {
         let agent = start(&program);
         let method = |ca: &str| {
             json!({"Name": "j", "Type": "jwt", "MaxTokenTTL": "5m", "TokenLocality": "global", "Config": {
@@ -137,8 +138,9 @@ fn tokens_of_an_issuer_with_a_key_set() {
     }
 }
 
-#[test]
-fn tokens_of_an_issuer_that_describes_itself() {
+tests::with_and_without_consul!(tokens_of_an_issuer_that_describes_itself);
+
+fn tokens_of_an_issuer_that_describes_itself(consul: Option<&Program>) {
     let signer = Arc::new(Signer::new());
     let (shared_signer, own) = (Arc::clone(&signer), Arc::new(Mutex::new(String::new())));
     let url = Arc::clone(&own);
@@ -156,7 +158,7 @@ fn tokens_of_an_issuer_that_describes_itself() {
         }
     });
     *own.lock().expect("nobody panicked") = issuer.url();
-    for program in programs() {
+    for program in programs(consul) {
         let agent = start(&program);
         put(
             &agent,
@@ -219,8 +221,9 @@ fn kubernetes(request: &Request, reviewer: &str) -> (u16, String) {
     }
 }
 
-#[test]
-fn service_accounts_of_kubernetes() {
+tests::with_and_without_consul!(service_accounts_of_kubernetes);
+
+fn service_accounts_of_kubernetes(consul: Option<&Program>) {
     let part = URL_SAFE_NO_PAD.encode(r#"{"alg":"RS256"}"#);
     let named = |name: &str| {
         format!("{part}.{}.{}", URL_SAFE_NO_PAD.encode("{}"), URL_SAFE_NO_PAD.encode(name))
@@ -228,7 +231,7 @@ fn service_accounts_of_kubernetes() {
     let reviewer = named("reviewer");
     let secret = reviewer.clone();
     let server = HttpsServer::start(move |request| kubernetes(request, &secret));
-    for program in programs() {
+    for program in programs(consul) {
         let agent = start(&program);
         let method = json!({"Name": "k", "Type": "kubernetes", "Config": {"Host": server.url(), "CACert": server.ca(),
             "ServiceAccountJWT": reviewer}});

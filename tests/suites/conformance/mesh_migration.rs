@@ -1,7 +1,7 @@
 //! A service mesh of Consul 1.16 moves to Concord and back, with Envoy and Vault.
 //!
 //! `cargo xtask reference` runs these tests, and names the programs in `CONCORD_ENVOY` and
-//! `CONCORD_VAULT`. They are skipped with Consul 1.8.7, which lacks most of the mesh.
+//! `CONCORD_VAULT`. Consul 1.8.7 lacks most of the mesh.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -34,15 +34,6 @@ const CALLS: [(u16, &str, &str); 5] = [
     (8080, "/", "200 api /"),
     (8081, "/", "200 api /"),
 ];
-
-/// Returns the Consul of the tests if it is at least 1.16.
-pub fn reference() -> Option<Program> {
-    let consul = Some(Program::required_oracle()).filter(|it| it.version() >= (1, 16));
-    consul.or_else(|| {
-        println!("skipped: this needs Consul 1.16; see `cargo xtask reference`");
-        None
-    })
-}
 
 /// Returns config entries of all kinds that Consul 1.16 accepts, each after those that it needs.
 fn entries(dir: &Path) -> Vec<Value> {
@@ -377,18 +368,18 @@ fn client_of(datacenter: &Datacenter, settings: &str) -> Agent {
 }
 
 #[test]
-#[ignore = "needs Consul in CONCORD_ORACLE"]
+#[ignore = "needs Consul 1.16; see `cargo xtask reference`"]
 fn a_mesh_with_gateways_moves_to_concord_and_back() {
-    let Some(consul) = reference() else { return };
+    let consul = Program::reference();
     let datacenter = Datacenter::start(consul, 3);
     let client = client_of(&datacenter, &settings(&datacenter.ca));
     move_there_and_back(datacenter, client);
 }
 
 #[test]
-#[ignore = "needs Consul in CONCORD_ORACLE"]
+#[ignore = "needs Consul 1.16; see `cargo xtask reference`"]
 fn a_mesh_with_its_authority_in_vault_moves_to_concord_and_back() {
-    let Some(consul) = reference() else { return };
+    let consul = Program::reference();
     let (dir, address) = (tempfile::tempdir().unwrap(), LoopbackAddress::free().port(8200));
     let mut command = Command::new(std::env::var_os("CONCORD_VAULT").expect("CONCORD_VAULT"));
     command.args(["server", "-dev", "-dev-root-token-id=root"]).env("HOME", dir.path());
@@ -409,9 +400,9 @@ fn a_mesh_with_its_authority_in_vault_moves_to_concord_and_back() {
 }
 
 #[test]
-#[ignore = "needs Consul in CONCORD_ORACLE"]
+#[ignore = "needs Consul 1.16; see `cargo xtask reference`"]
 fn a_client_with_auto_config_moves_to_concord_and_back_without_its_jwt() {
-    let Some(consul) = reference() else { return };
+    let consul = Program::reference();
     let (dir, signer) = (tempfile::tempdir().unwrap(), Signer::new());
     let authorization = format!(
         r#"auto_config {{ authorization {{ enabled = true static {{
@@ -436,9 +427,9 @@ fn a_client_with_auto_config_moves_to_concord_and_back_without_its_jwt() {
 }
 
 #[test]
-#[ignore = "needs Consul in CONCORD_ORACLE"]
+#[ignore = "needs Consul 1.16; see `cargo xtask reference`"]
 fn consul_restores_the_data_that_concord_has_created() {
-    let Some(consul) = reference() else { return };
+    let consul = Program::reference();
     let (dir, ca) = (tempfile::tempdir().unwrap(), tests::pki::TestCa::new("migration"));
     ca.issue("agent", &["server.dc1.consul"], 2100);
     let arguments = ["-node=c1", "-node-id=00000000-0000-4000-8000-0000000000c1", &settings(&ca)];

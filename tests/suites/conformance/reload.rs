@@ -133,14 +133,15 @@ fn answers(program: &Program) -> Vec<(String, u16, String, bool)> {
     requests.map(send_request).into()
 }
 
-#[test]
-fn blocked_endpoints_writers_and_headers_are_as_consuls() {
+tests::with_and_without_consul!(blocked_endpoints_writers_and_headers_are_as_consuls);
+
+fn blocked_endpoints_writers_and_headers_are_as_consuls(consul: Option<&Program>) {
     let ours = answers(&Program::ours());
     assert!(
         ours.contains(&("PUT /v1/kv/a".to_owned(), 403, "Access is restricted".to_owned(), true)),
         "{ours:?}"
     );
-    if let Some(oracle) = Program::oracle() {
-        assert_eq!(ours, answers(&oracle));
+    if let Some(oracle) = consul {
+        assert_eq!(ours, answers(oracle));
     }
 }

@@ -76,8 +76,9 @@ fn after_a_restart(program: &Program) -> Value {
     rendered
 }
 
-#[test]
-fn valid_check_results_survive_a_restart() {
+tests::with_and_without_consul!(valid_check_results_survive_a_restart);
+
+fn valid_check_results_survive_a_restart(consul: Option<&Program>) {
     let ours = after_a_restart(&Program::ours());
     let checks = &ours["checks"];
     assert_eq!(ours["services"], json!(["web"]), "what was removed stays away");
@@ -87,8 +88,8 @@ fn valid_check_results_survive_a_restart() {
     for id in ["ttl-silent", "ttl-lapsing", "http", "tcp", "_service_maintenance:web"] {
         assert_eq!(checks[id][0], "critical", "{id}: {checks}");
     }
-    if let Some(oracle) = Program::oracle() {
-        assert_eq!(ours, after_a_restart(&oracle));
+    if let Some(oracle) = consul {
+        assert_eq!(ours, after_a_restart(oracle));
     }
 }
 

@@ -13,21 +13,28 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
 #[ignore = "needs Consul in CONCORD_ORACLE"]
-fn the_servers_move_first_with_all_writes_and_locks() {
+fn the_plan_offers_servers_first_only_if_consul_can_stop_writes() {
     let consul = Program::required_oracle();
+    let can_stop_writes = consul.version() >= (1, 15);
+    let datacenter = Datacenter::start(consul, 1);
+    let plan = complete(&datacenter.client("c1"), &["plan"]);
+    assert_eq!(plan.contains("or servers first"), can_stop_writes, "{plan}");
+    let is_refused = plan.contains("Not servers first") && plan.contains("cannot refuse");
+    assert_eq!(is_refused, !can_stop_writes, "{plan}");
+}
+
+#[test]
+#[ignore = "needs Consul 1.16; see `cargo xtask reference`"]
+fn the_servers_move_first_with_all_writes_and_locks() {
+    let consul = Program::reference();
     let dir = tempfile::tempdir().unwrap();
     let files = format!("-config-dir={}", dir.path().display());
-    let can_stop_writes = consul.version() >= (1, 15);
     let mut datacenter = Datacenter::start_with_flag(consul, 3, "", &files);
     let clients = [datacenter.client("c1"), datacenter.client("c2")];
     let session = create_session(&clients[0], r#"{"TTL":"120s"}"#);
     assert_eq!(clients[0].put(&format!("/v1/kv/held?acquire={session}"), "").trim(), "true");
     let held = clients[0].get_json("/v1/kv/held");
     let plan = complete(&clients[0], &["plan"]);
-    if !can_stop_writes {
-        assert!(plan.contains("Not servers first") && plan.contains("cannot refuse"), "{plan}");
-        return;
-    }
     assert!(plan.contains("or servers first"), "{plan}");
 
     datacenter.of_servers += "\nconsul_clients { enabled = true }";

@@ -122,13 +122,14 @@ fn scenario(program: &Program) -> (Vec<String>, String) {
     (rows, format!("{first_line} {}", header(&request, "Content-Type")))
 }
 
-#[test]
-fn handlers_receive_the_same_changes_as_from_consul() {
+tests::with_and_without_consul!(handlers_receive_the_same_changes_as_from_consul);
+
+fn handlers_receive_the_same_changes_as_from_consul(consul: Option<&Program>) {
     let ours = scenario(&Program::ours());
     assert_eq!(ours.0.len(), 3, "{ours:?}");
     assert_eq!(ours.1, "PUT /hook HTTP/1.1 application/json");
-    if let Some(oracle) = Program::oracle() {
-        assert_eq!(scenario(&oracle), ours);
+    if let Some(oracle) = consul {
+        assert_eq!(scenario(oracle), ours);
     }
 }
 

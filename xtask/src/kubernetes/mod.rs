@@ -9,7 +9,7 @@ mod addons;
 mod argo_cd;
 mod cluster;
 pub mod components;
-mod consul_k8s;
+pub mod consul_k8s;
 mod control_plane;
 mod flannel;
 pub mod gateway_api;

@@ -118,10 +118,8 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "needs Git"]
     fn a_part_only_counts_for_the_unchanged_commit_on_which_it_passed() {
-        if !tools::has_program("git") {
-            return println!("skipped: a source archive can be tested without Git");
-        }
         let (repository, target) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let git = |line: &str| {
             let settings = "-c user.name=a -c user.email=a@example.com -c commit.gpgsign=false";

@@ -11,7 +11,7 @@ use crate::runner::{self, MAIN_GROUP, select};
 use crate::stage::Log;
 use crate::{
     api_reference, clients, crds, docker, generated, go_client, kubernetes, local, mesh, operator,
-    scripts, standalone, supply_chain, tidy, tools, ui,
+    reference, scripts, standalone, supply_chain, tidy, tools, ui,
 };
 
 /// Stages of `cargo xtask lint`.
@@ -147,6 +147,9 @@ pub const STAGES: &[Stage] = &[
     ]),
     stage("unit", Phase::Alone, &["--tests"], &[
         Form::short(|log| log.run(select(&mut unit_tests(&[])?, &skip(&[SIMULATIONS])))),
+        Form::ci("the tests that need Git", |log| {
+            log.run(select(unit_tests(&[])?.arg("--include-ignored"), &skip(&[SIMULATIONS])))
+        }).needs(&GIT),
         Form::all("the same tests with openraft's validation", validated_unit_tests),
     ]),
     stage("local", Phase::Alone, &[AGENT], &[Form::short(local::stage)]),
@@ -231,6 +234,9 @@ const SUITES: Needs = Needs {
     downloads: &[("Consul 1.8.7", |_| debian::oracle().map(drop))],
 };
 
+/// Program for the ignored unit tests.
+const GIT: Needs = Needs { tools: &[("git", "git")], servers: &[], downloads: &[] };
+
 /// Programs for the test of a failover.
 const POSTGRESQL: Needs = Needs {
     tools: &[("psql", "postgresql-client"), ("unshare", "util-linux")],
@@ -279,7 +285,8 @@ fn unit_tests(options: &[&str]) -> Result<Command> {
 /// Runs the unit tests and the simulations while openraft validates its whole state at each access.
 /// That doubles the CPU time of a write, and compiles all crates above openraft a second time.
 fn validated_unit_tests(log: &Log) -> Result<()> {
-    log.run(&mut unit_tests(&["--config=profile.test.package.validit.debug-assertions=true"])?)
+    let options = ["--config=profile.test.package.validit.debug-assertions=true"];
+    log.run(unit_tests(&options)?.arg("--include-ignored"))
 }
 
 fn simulations(log: &Log, skipped: &[&str]) -> Result<()> {
@@ -306,13 +313,20 @@ fn suite(log: &Log, program: &str, ignored: Ignored) -> Result<()> {
         let mut command = runner::tests(program, at_once)?;
         if let Some(oracle) = &oracle {
             command.env("CONCORD_ORACLE", oracle).arg("--include-ignored");
+            command.args(skip(&reference::OWN_TESTS));
         }
         log.run(command.args(selection))
     };
     if !runner::filter().is_empty() {
         return run(TESTS_AT_ONCE, &[]);
     }
-    let others = run(TESTS_AT_ONCE, &skip(&EXCLUSIVE_TESTS));
+    let mut skipped = skip(&EXCLUSIVE_TESTS);
+    if ignored == Ignored::Run {
+        runner::report_ignored(log, program, &reference::OWN_TESTS)?;
+        // Each has a twin that makes the same checks, and also compares.
+        skipped.extend(skip(&["::without_consul"]));
+    }
+    let others = run(TESTS_AT_ONCE, &skipped);
     others.and(run(1, &EXCLUSIVE_TESTS))
 }
 

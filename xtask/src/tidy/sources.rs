@@ -56,11 +56,16 @@ fn check_text(file: &Path, text: &str) -> Vec<Violation> {
     let unexcused = [
         "Consul in CONCORD_ORACLE",
         "root",
+        "root, and Consul in CONCORD_ORACLE",
+        "Git",
         "openssl",
         "PostgreSQL",
         "serf",
         "ss",
         "curl, dig, jq and user namespaces",
+        // `cargo xtask reference` runs these.
+        "Consul 1.16; see `cargo xtask reference`",
+        "Consul 1.16, and Consul Dataplane in CONCORD_CONSUL_PROGRAMS",
     ]
     .iter()
     .fold(text.to_owned(), |text, need| text.replace(&format!("ignore = \"needs {need}\""), ""));

@@ -106,15 +106,9 @@ fn ours_answers_like_consul_or_has_a_reason() {
 
 /// Shows that the replay itself causes no differences.
 #[test]
-#[ignore = "needs Consul in CONCORD_ORACLE"]
+#[ignore = "needs Consul 1.16; see `cargo xtask reference`"]
 fn consul_answers_as_recorded() {
-    let consul = Program::required_oracle();
-    let version = std::process::Command::new(consul.path()).arg("version").output();
-    if !version.expect("Consul runs").stdout.starts_with(b"Consul v1.16.") {
-        return println!(
-            "skipped: the recordings are from Consul 1.16; see `cargo xtask reference`"
-        );
-    }
+    let consul = Program::reference();
     check(&consul, Reasons::read(&["unstable.txt", "unstable-in-consul.txt"]));
 }
 
