@@ -186,19 +186,16 @@ impl Call<'_> {
     async fn respond(&self, arguments: Bytes) -> Result<Bytes, RequestError> {
         let (agent, endpoint) = (self.agent, Endpoint("RPC", self.method.name));
         let audit = agent.audit(self.method.name, &self.token).await;
-        let (decoding, Translated { datacenter, task, audited, unknown }) =
-            match self.decode(arguments).await {
-                Ok(decoded) => decoded,
-                Err(error) => {
-                    let work = Work::new(endpoint, Lifetime::Brief);
-                    agent
-                        .observe(&self.account, &work, audit)
-                        .end(pipeline::Outcome::of(Some(&error)), &[]);
-                    return Err(error);
-                }
-            };
-        agent.report_unknown(self.method.name, &unknown);
-        drop(unknown);
+        let decoded = self.decode(arguments).await;
+        let (decoding, Translated { datacenter, task, audited, .. }) = match decoded {
+            Ok(decoded) => decoded,
+            Err(error) => {
+                let work = Work::new(endpoint, Lifetime::Brief);
+                let outcome = pipeline::Outcome::of(Some(&error));
+                agent.observe(&self.account, &work, audit).end(outcome, &[]);
+                return Err(error);
+            }
+        };
         let (work, writes) = (task.work(endpoint), task.writes());
         let observation = agent.observe(&self.account, &work, audit);
         let served = pin!(async {
@@ -239,10 +236,10 @@ impl Call<'_> {
             Box::pin(pipeline::authenticate_large(&context.acl_resolver, token, elsewhere)).await?;
         }
         let decoding = Decoding::admit(&self.account, bytes).await?;
-        Ok((
-            decoding,
-            self.method.translate(&arguments, &context.settings, context.audit.is_some())?,
-        ))
+        let translated =
+            self.method.translate(&arguments, &context.settings, context.audit.is_some())?;
+        self.agent.report_unknown(self.method.name, &translated.unknown);
+        Ok((decoding, translated))
     }
 
     async fn execute(&self, datacenter: String, task: Task) -> Result<Outcome, RequestError> {
