@@ -157,8 +157,8 @@ pub struct KvSince {
     /// Keys deleted since, with the index. After a recursive delete, one key represents all keys
     /// with that prefix.
     pub deleted: Vec<(Key, u64)>,
-    /// True if the list is complete. It is incomplete if tombstones may have been removed, or if a
-    /// recursive delete included the prefix.
+    /// True if the list is complete. It is incomplete if tombstones may have been removed, if a
+    /// recursive delete included the prefix, or if the caller's permissions have changed.
     pub is_complete: bool,
     /// Index up to which changes are included.
     pub index: u64,

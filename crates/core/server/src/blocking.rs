@@ -7,6 +7,9 @@
 //! changed, evaluates the query again, and returns if the fingerprint differs. Equal queries share
 //! the evaluation and the encoded result. It also returns after a restore, and when the permissions
 //! of its token change, so that caches which follow it lose access at once.
+//!
+//! Between two queries, a caller only has an index. So whatever changes a result also raises its
+//! index, which is the highest of the indexes of its data and of the caller's permissions.
 
 use std::future::Future;
 use std::pin::pin;
@@ -30,6 +33,9 @@ use crate::request::views::HeldView;
 use crate::request::{Body, ErrorKind, Form, Page, Query, ReadOptions, RequestError, UiQuery};
 use crate::result_cache::{Evaluation, Fingerprint, QueryResult, ReadKey, ResultCache};
 use crate::views::{FeedHold, FeedKey, has_deltas};
+
+/// Data that `?merge-central-config` adds to the rows of a query.
+const CENTRAL_CONFIG: Source<'static> = Source::Tables(&[Table::ConfigEntries]);
 
 /// Requester of a read. Its permissions are resolved again for each view, because they can change
 /// while a read waits.
@@ -189,7 +195,6 @@ struct Wait {
     awaits_index: bool,
     /// False if only the index decides.
     compares: bool,
-    last_index: u64,
     /// `None` while the result of the caller is unknown, so that the index decides.
     known: Option<Box<Known>>,
     /// Number of rows that the comparisons have visited.
@@ -199,12 +204,10 @@ struct Wait {
 impl Wait {
     fn check(&mut self, read: &Read<'_>, view: &View, caller: &Caller) -> Next {
         let index = read.index(view, caller);
-        let last_index = std::mem::replace(&mut self.last_index, index);
         let needs_result = match &self.known {
             Some(known) if known.restore_index != view.restore_index() => return Next::Answer,
             Some(known) => known.reads.as_ref().map_or(known.index != index, |it| !it.are_fresh()),
-            // The index decreases if a node or the last gateway of a kind is deleted.
-            None if index > self.min_index || index < last_index => return Next::Answer,
+            None if index > self.min_index => return Next::Answer,
             // A server that lags behind the caller has an older result than the caller.
             None => {
                 self.compares && view.index() >= self.min_index && !read.follows_index(view, caller)
@@ -235,7 +238,7 @@ impl Wait {
         }
         // Without a comparison, the time of the answer would show which hidden name was written.
         let stand_in = visibility::stand_in(caller, read.source()).filter(|_| self.known.is_none());
-        Next::Await(view.watches(stand_in.unwrap_or(read.source())))
+        Next::Await(read.watches_of(view, stand_in.unwrap_or(read.source())))
     }
 }
 
@@ -284,6 +287,7 @@ struct Read<'a> {
     shared: &'a ResultCache,
     form: Form,
     is_waiting: bool,
+    min_index: u64,
     held: Option<&'a HeldView>,
     has_deltas: bool,
 }
@@ -315,6 +319,7 @@ impl<'a> Read<'a> {
             shared,
             form,
             is_waiting,
+            min_index: options.min_index,
         })
     }
 
@@ -344,7 +349,21 @@ impl<'a> Read<'a> {
     }
 
     fn index(&self, view: &View, caller: &Caller) -> u64 {
-        visibility::index_of(view, caller, self.source())
+        let mut index = visibility::index_of(view, caller, self.source());
+        if self.page.merges_config {
+            index = index.max(view.index_of(CENTRAL_CONFIG));
+        }
+        visibility::with_permissions(index, caller, &self.query)
+    }
+
+    /// Returns the index for a response. Servers know more or less about removed tombstones, so the
+    /// caller can have a higher index for the same keys from another one. It keeps that index.
+    fn reported_index(&self, view: &View, caller: &Caller) -> u64 {
+        let index = self.index(view, caller).max(1);
+        let keeps_index = self.min_index > index
+            && matches!(self.source(), Source::Prefix(_))
+            && self.min_index <= view.reaped_index();
+        if keeps_index { self.min_index } else { index }
     }
 
     /// Returns whether each change of the index counts as a change of the result, so that no
@@ -367,6 +386,7 @@ impl<'a> Read<'a> {
         has_all_rows
             && !self.has_filter
             && self.page.is_whole()
+            && !self.page.merges_config
             && visibility::stand_in(caller, self.source()).is_none()
             && !view.is_absent(self.source())
     }
@@ -454,7 +474,7 @@ impl<'a> Read<'a> {
     fn answer_as(&self, view: &View, caller: &Caller) -> Result<Reading, RequestError> {
         // The index is taken from this view even if the cached result is from another one. The
         // result is never older than the index.
-        let index = self.index(view, caller).max(1);
+        let index = self.reported_index(view, caller);
         let delta = match self.held.zip(self.listing(caller)) {
             Some((held, (key, listing))) => self.shared.feeds.answer(view, &key, &listing, held)?,
             None => None,
@@ -539,12 +559,18 @@ impl<'a> Read<'a> {
 
     /// Returns the data that the result depends on.
     fn watches(&self, view: &View) -> Watches {
-        let mut watches = view.watches(self.source());
+        let mut watches = self.watches_of(view, self.source());
         if endpoint::is_sorted_by_distance(&self.query) {
             watches.extend(view.watches(Source::Tables(&[Table::Coordinates])));
         }
+        watches
+    }
+
+    /// Returns the watches of a source, and of the config entries that are merged into its rows.
+    fn watches_of(&self, view: &View, source: Source<'_>) -> Watches {
+        let mut watches = view.watches(source);
         if self.page.merges_config {
-            watches.extend(view.watches(Source::Tables(&[Table::ConfigEntries])));
+            watches.extend(view.watches(CENTRAL_CONFIG));
         }
         watches
     }

@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 use crate::command::{Command, decode, with_field};
 use crate::key::key;
 use crate::quota::Quota;
-use crate::tables::Tables;
+use crate::source::Table;
+use crate::tables::{Tables, policy_name, role_name};
 use crate::watch::Watches;
 use crate::write_set::WriteSet;
 
@@ -81,6 +82,23 @@ impl Tables {
         roles.chain(policies).fold(PermissionVersion(token.modify_index, 1), |version, index| {
             PermissionVersion(version.0.max(index), version.1 + 1)
         })
+    }
+
+    /// Returns the index at which a role or policy of a token was last written or deleted.
+    pub(crate) fn links_index(&self, token: &AclToken) -> u64 {
+        // The record of revocations is bounded, and the table's index is at least as high.
+        let deleted =
+            |name: &[u8], table| self.revocation(name).unwrap_or_else(|| self.table_index(table));
+        let roles = token.roles.iter().map(|link| match self.acl.roles.get(&key([&link.id])) {
+            Some(role) => role.modify_index,
+            None => deleted(&role_name(&link.id), Table::AclRoles),
+        });
+        let policies =
+            self.policy_links(token).map(|link| match self.acl.policies.get(&key([&link.id])) {
+                Some(policy) => policy.modify_index,
+                None => deleted(&policy_name(&link.id), Table::AclPolicies),
+            });
+        roles.chain(policies).max().unwrap_or(0)
     }
 
     /// Returns watches that fire when the version of a token's permissions may have changed.

@@ -164,3 +164,6 @@ pub const RESERVED_WRITE_BYTES_MAX: u64 = 16 << 10;
 
 /// Length of output for which each check has space, even in a full state, in bytes.
 pub const RESERVED_OUTPUT_BYTES: usize = 256;
+
+/// Maximum memory of the record of removed tombstones, in bytes.
+pub const REAPED_BYTES_MAX: u64 = 2 << 20;

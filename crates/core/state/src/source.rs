@@ -76,7 +76,8 @@ impl Table {
     }
 }
 
-/// Data that a result depends on.
+/// Data that a result depends on. Its index must rise with each change of the result, including a
+/// deletion, and must never fall.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source<'a> {
     /// Single key: its `ModifyIndex`, or the index of all keys if it does not exist.
@@ -96,9 +97,15 @@ pub enum Source<'a> {
     Ingress(&'a ServiceName),
     /// Services behind a gateway.
     Gateway(&'a ServiceName),
+    /// Config entries with their statuses, which depend on instances if an API gateway exists.
+    Entries,
+    /// Exported services and further tables: the config entries, the names of services, and the
+    /// instances if a wildcard chooses among them.
+    Exports(&'a [Table]),
     /// Status of an API gateway: the config entries, and its instances with their checks.
     GatewayStatus(&'a str),
-    /// Node with its instances: the higher index of both tables, or 0 if the node does not exist.
+    /// Node with its instances: the higher index of both tables, or the index of all nodes if the
+    /// node does not exist.
     Node(&'a NodeName),
     /// Single session: the index of all sessions.
     Session(&'a SessionId),

@@ -21,7 +21,7 @@ const OTHER_SERVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Server {
     /// Returns a page of this server's history. A blocking query waits for a newer entry that it
-    /// selects and that its caller can read.
+    /// selects and that its caller can read, or for other permissions of the caller.
     pub(super) async fn read_history(
         &self,
         token: &Token,
@@ -100,7 +100,9 @@ impl Server {
             let HistoryPage { entries, next, end, .. } =
                 self.history_page(history, token, &probe).await?;
             probe.after = probe.after.max(Some(end));
+            let permissions = self.caller(token)?.permissions_index();
             if !entries.is_empty()
+                || (options.min_index < permissions && permissions <= end.index)
                 || next.is_some()
                 || !matches!(timeout_at(deadline, status.changed()).await, Ok(Ok(())))
             {

@@ -76,6 +76,8 @@ struct ResolvedToken {
     scope: Arc<Scope>,
     /// `None` for internal requests of servers, and before the anonymous token exists.
     token: Option<Arc<AclToken>>,
+    /// See [`Caller::permissions_index`].
+    index: u64,
 }
 
 impl Caller {
@@ -121,7 +123,7 @@ impl Caller {
             Scope { number: u64::MAX, digest, rules, policies: Vec::new(), key_list_policy: false };
         let token = AclToken { accessor_id: accessor.to_owned(), ..AclToken::default() };
         let token = (!accessor.is_empty()).then(|| Arc::new(token));
-        Ok(Self(Some(ResolvedToken { scope: Arc::new(scope), token })))
+        Ok(Self(Some(ResolvedToken { scope: Arc::new(scope), token, index: 0 })))
     }
 
     /// Returns whether the caller has full access without any rules: ACLs are disabled, or it is a
@@ -295,6 +297,13 @@ impl Caller {
     /// Returns the start of that digest; 0 for full access.
     pub(crate) fn policies_hash(&self) -> u64 {
         self.policies_digest().first_chunk().map_or(0, |start| u64::from_le_bytes(*start))
+    }
+
+    /// Returns the index at which the caller's token, or one of its roles or policies, was last
+    /// written or deleted; 0 for full access.
+    #[must_use]
+    pub fn permissions_index(&self) -> u64 {
+        self.0.as_ref().map_or(0, |known| known.index)
     }
 
     /// Returns the caller's token.
@@ -524,6 +533,11 @@ impl Guard {
             return Err(if is_bootstrapped { not_found() } else { not_bootstrapped() });
         }
         let policies = Policies::of(view, token.as_deref(), &self.settings.datacenter)?;
+        let written = match basis.stored {
+            Some(stored) => stored.modify_index,
+            None => self.remote_tokens.index(secret, view.index()),
+        };
+        let index = token.as_ref().map_or(0, |token| written.max(view.links_index(token)));
         let mut cache = self.cache.write();
         cache.remove_unused();
         if cache.by_secret.len() >= CALLERS_MAX
@@ -543,7 +557,7 @@ impl Guard {
             }
         };
         cache.by_policies.insert(policies.key, Arc::clone(&scope));
-        let known = ResolvedToken { scope, token };
+        let known = ResolvedToken { scope, token, index };
         if cache.remote_updates == remote_updates {
             let (is_stored, rules_index) = (basis.stored.is_some(), basis.rules_index);
             let cached = CachedToken { known: known.clone(), is_stored, rules_index };

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use acl::Level::Read;
 use acl::Resource::{self, Key, Node, Service};
+use model::agentless::NODE_META_KEY;
 use model::{EntryKind, HealthCheck, TxnRead};
 use state::{Branch, Instance, NameList, Source, Table, View};
 
@@ -47,6 +48,8 @@ pub(crate) fn stand_in<'a>(caller: &Caller, source: Source<'a>) -> Option<Source
         Source::Imported(..) => can_read_imports(caller),
         // Their permissions do not follow from a name in the source.
         Source::Tables(_)
+        | Source::Entries
+        | Source::Exports(_)
         | Source::GatewayStatus(_)
         | Source::Session(_)
         | Source::NodeSessions(_) => true,
@@ -67,7 +70,7 @@ pub(crate) fn whole_tables(source: Source<'_>) -> Source<'_> {
         Source::Node(_) => &[Nodes, Services],
         Source::Imported(..) => &[ImportedServices],
         Source::Session(_) | Source::NodeSessions(_) => &[Sessions],
-        Source::Tables(tables) => tables,
+        Source::Tables(_) | Source::Entries | Source::Exports(_) => return source,
     })
 }
 
@@ -81,6 +84,25 @@ pub(crate) fn index_of(view: &View, caller: &Caller, source: Source<'_>) -> u64 
             |key| caller.allows(Key, key, Read),
         ),
         (Some(tables), _) => view.index_of(tables),
+    }
+}
+
+/// Returns the index of a result for a caller, given the index of its data. Other permissions can
+/// change a result as much as other data, so it is at least the index of the permissions.
+pub(crate) fn with_permissions(index: u64, caller: &Caller, query: &Query) -> u64 {
+    let permissions = caller.permissions_index();
+    if permissions > index && follows_permissions(caller, query) { permissions } else { index }
+}
+
+/// Returns false for results that no permission can change, and whose index has a further use.
+fn follows_permissions(caller: &Caller, query: &Query) -> bool {
+    match query {
+        // Libraries such as libkv use the index of an entry for compare-and-set.
+        Query::KvGet { key, .. } => !caller.allows(Key, key, Read),
+        // A server asks the leader for this empty result, and waits until it has the same index.
+        // During an upgrade, that server may not add the permissions to its own index.
+        Query::ServiceHealth { meta, .. } => meta.get(NODE_META_KEY).is_none_or(|it| it != "none"),
+        query => query.can_block(),
     }
 }
 

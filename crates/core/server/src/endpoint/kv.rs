@@ -101,8 +101,11 @@ pub(super) fn changes(
     since: u64,
     from: Option<&KvPosition>,
 ) -> Rows {
-    let Some(from) = from else { return Rows::KvSince(view.kv_since(prefix, since)) };
-    let mut changes = view.kv_changes(prefix, from.index.saturating_sub(1), since);
+    let written_since = from.map_or(since, |from| from.index.saturating_sub(1));
+    let mut changes = view.kv_changes(prefix, written_since, since);
+    // Other permissions show or hide keys that have not changed.
+    changes.is_complete &= since == 0 || since >= caller.permissions_index();
+    let Some(from) = from else { return Rows::KvSince(changes) };
     let mut all = std::mem::take(&mut changes.entries);
     // They are already sorted by key.
     all.sort_by_key(|entry| entry.modify_index);

@@ -52,9 +52,8 @@ use crate::request::RequestError;
 pub(crate) fn source(query: &MeshQuery) -> Source<'_> {
     match query {
         MeshQuery::ConfigEntry { kind: EntryKind::ApiGateway, name } => Source::GatewayStatus(name),
-        MeshQuery::ConfigEntries { kind: Some(EntryKind::ApiGateway), .. } => {
-            Source::Tables(&[Table::ConfigEntries, Table::Checks])
-        }
+        MeshQuery::ConfigEntries { kind: Some(EntryKind::ApiGateway), .. }
+        | MeshQuery::ConfigEntries { kind: None, scope: EntryScope::All } => Source::Entries,
         MeshQuery::ConfigEntry { .. }
         | MeshQuery::ConfigEntries { .. }
         | MeshQuery::RoutingIndex => Source::Tables(&[Table::ConfigEntries]),
@@ -65,22 +64,17 @@ pub(crate) fn source(query: &MeshQuery) -> Source<'_> {
             Source::Tables(&[Table::Intentions])
         }
         MeshQuery::GatewayServices { gateway } => Source::Gateway(gateway),
-        MeshQuery::ExportedServices => Source::Tables(&[Table::ConfigEntries, Table::ServiceNames]),
+        MeshQuery::ExportedServices => Source::Exports(&[]),
         MeshQuery::ImportedServices => Source::Tables(&[Table::Peerings, Table::ImportedServices]),
         MeshQuery::VirtualIpChange { .. } => {
             Source::Tables(&[Table::VirtualIps, Table::ConfigEntries])
         }
         MeshQuery::VirtualIp { .. } | MeshQuery::VirtualIps => Source::Tables(&[Table::VirtualIps]),
         MeshQuery::CaRoots | MeshQuery::CaConfiguration => Source::Tables(&[Table::MeshCa]),
-        MeshQuery::Peers { service } if service.is_empty() => Source::Tables(&[
-            Table::Peerings,
-            Table::ConfigEntries,
-            Table::ServiceNames,
-            Table::ImportedServices,
-        ]),
-        MeshQuery::Peers { .. } => {
-            Source::Tables(&[Table::Peerings, Table::ConfigEntries, Table::ServiceNames])
+        MeshQuery::Peers { service } if service.is_empty() => {
+            Source::Exports(&[Table::Peerings, Table::ImportedServices])
         }
+        MeshQuery::Peers { .. } => Source::Exports(&[Table::Peerings]),
         MeshQuery::Chain { .. } => Source::Tables(&[Table::ConfigEntries, Table::MeshCa]),
     }
 }

@@ -8,12 +8,8 @@ use super::exports::exported_services;
 
 /// Returns the data that a query depends on.
 pub(crate) fn source(_: &PeeringQuery) -> Source<'static> {
-    Source::Tables(&[
-        Table::Peerings,
-        Table::ImportedServices,
-        Table::ConfigEntries,
-        Table::ServiceNames,
-    ])
+    // An exported service has the spelling of its first instance.
+    Source::Exports(&[Table::Peerings, Table::ImportedServices, Table::Services])
 }
 
 /// Returns the result of a query; `None` if the peering does not exist.

@@ -77,9 +77,9 @@ impl Topic {
     }
 }
 
-/// Returns the index of a source; `None` while it has no rows.
+/// Returns the version of a source; `None` while it has no rows.
 fn index_of_rows(view: &View, source: Source<'_>) -> Option<u64> {
-    (!view.is_absent(source)).then(|| view.index_of(source).max(1))
+    (!view.is_absent(source)).then(|| view.version_of(source).max(1))
 }
 
 /// Dependencies of a current view.
@@ -123,7 +123,9 @@ impl ViewWatch {
             hold_feed(view, shared, requester, &options, self.query.clone()).ok()?;
         let has_filter = endpoint::parse_filter(&self.query, &self.filter).ok()?.is_some();
         let source = endpoint::source(&self.query, has_filter).as_source();
-        let is_current = visibility::index_of(view, &caller, source).max(1) == self.index
+        let of_data = visibility::index_of(view, &caller, source).max(1);
+        let is_current = [of_data, visibility::with_permissions(of_data, &caller, &self.query)]
+            .contains(&self.index)
             || self.is_empty && visibility::is_absent(view, &caller, source);
         if !is_current || self.permissions != Some(caller.policies_hash()) {
             return None;

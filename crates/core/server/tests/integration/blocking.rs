@@ -319,7 +319,7 @@ fn follow(reader: &state::Reader, shared: &server::ResultCache, query: &Query, f
 }
 
 #[test]
-fn a_deletion_that_lowers_the_index_ends_the_wait() {
+fn the_deletion_of_a_node_ends_the_wait() {
     let mut fixture = Fixture::new();
     fixture.register(json!({"Node": "x", "Address": "1"})).expect("accepted");
     let (reader, shared) = (fixture.reader.clone(), Arc::clone(&fixture.shared));

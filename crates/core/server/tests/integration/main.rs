@@ -13,6 +13,7 @@ mod gateway_wildcards;
 mod growth;
 mod hidden_names;
 mod impossible;
+mod indexes;
 mod leader;
 mod operations;
 mod pages;

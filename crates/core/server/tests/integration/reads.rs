@@ -138,7 +138,7 @@ fn catalog_indexes_follow_the_content_of_each_result() {
     );
     let node = serde_json::from_value(json!({"Node": "x"})).expect("a deregistration");
     fixture.write(&Write::Deregister(node)).expect("accepted");
-    assert_eq!(indexes(&fixture), [9, 9, 9, 9, 9, 1]);
+    assert_eq!(indexes(&fixture), [9; 6]);
 }
 
 #[test]

@@ -26,7 +26,7 @@ use crate::common::{Fixture, get, health, keys, kv, list};
 use crate::permitted_requests::from;
 
 const HIDES_ROWS: &str = " and hidden rows";
-const SECRET: &str = "reader";
+pub const SECRET: &str = "reader";
 const RULES: [&str; 3] = [
     "",
     r#"node "n1" { policy = "deny" } key_prefix "ab" { policy = "deny" }"#,
@@ -45,7 +45,7 @@ impl Wake for Flag {
 /// Server with ACLs that allow what no rule denies.
 pub struct Server {
     pub fixture: Fixture,
-    guard: Arc<Guard>,
+    pub guard: Arc<Guard>,
 }
 
 /// Blocking query that only runs when it is woken.
@@ -87,7 +87,7 @@ impl Server {
         server
     }
 
-    fn permit(&mut self, rules: &str) {
+    pub fn permit(&mut self, rules: &str) {
         let policy = AclPolicy {
             id: "p".into(),
             name: "p".into(),
@@ -97,7 +97,7 @@ impl Server {
         self.fixture.apply(&Command::Acl(AclCommand::PutPolicy(Box::new(policy))).encode());
     }
 
-    fn restore(&mut self) {
+    pub fn restore(&mut self) {
         let mut bytes = Vec::new();
         self.fixture.store.snapshot().write_to(&mut bytes).expect("a snapshot");
         let (chunk, id) =
@@ -118,8 +118,8 @@ impl Server {
         self.read_with(&self.fixture.shared, query)
     }
 
-    /// Starts a blocking query, which must wait.
-    pub fn wait(&self, query: &Query, options: ReadOptions) -> Waiting {
+    /// Creates a query that has not run yet.
+    pub fn start(&self, query: &Query, options: ReadOptions) -> Waiting {
         let (reader, shared) = (self.fixture.reader.clone(), Arc::clone(&self.fixture.shared));
         let (guard, owned) = (Arc::clone(&self.guard), query.clone());
         let future = Box::pin(async move {
@@ -128,7 +128,12 @@ impl Server {
             read(&reader, &shared, requester, &options, owned, 0, |_| std::future::pending::<()>())
                 .await
         });
-        let mut waiting = Waiting { future, woken: Arc::new(Flag(true.into())) };
+        Waiting { future, woken: Arc::new(Flag(true.into())) }
+    }
+
+    /// Starts a blocking query, which must wait.
+    pub fn wait(&self, query: &Query, options: ReadOptions) -> Waiting {
+        let mut waiting = self.start(query, options);
         assert!(waiting.poll().is_none(), "{query:?}");
         waiting
     }
@@ -155,19 +160,19 @@ pub fn outcome(found: Result<Reading, RequestError>) -> String {
     }
 }
 
-fn entry(kind: EntryKind, name: &str, fields: &Value) -> Write {
+pub fn entry(kind: EntryKind, name: &str, fields: &Value) -> Write {
     let entry = ConfigEntry::from_fields(kind, name, fields).expect("an entry");
     MeshWrite::PutEntry { entry, cas: None }.into()
 }
 
-fn intention(source: &str, destination: &str, action: &str) -> Write {
+pub fn intention(source: &str, destination: &str, action: &str) -> Write {
     MeshWrite::PutIntention(from(
         json!({"SourceName": source, "DestinationName": destination, "Action": action}),
     ))
     .into()
 }
 
-fn instance(node: &str, name: &str, status: &str, rack: &str) -> Write {
+pub fn instance(node: &str, name: &str, status: &str, rack: &str) -> Write {
     let mut service = json!({"Service": name, "Port": 1, "Tags": [rack]});
     if name == "proxy" {
         service["Kind"] = json!("connect-proxy");

@@ -33,6 +33,16 @@ pub(super) fn token_name(secret: &Token, is_local: bool) -> Bytes {
     name_of(if is_local { "local-token" } else { "token" }, secret.secret().as_bytes())
 }
 
+/// Returns the name of the policy with an ID.
+pub(crate) fn policy_name(id: &str) -> Bytes {
+    name_of("policy", &key([id]))
+}
+
+/// Returns the name of the role with an ID.
+pub(crate) fn role_name(id: &str) -> Bytes {
+    name_of("role", &key([id]))
+}
+
 /// Returns the identity of an intention within its entry.
 pub(super) fn source_key(source: &IntentionSource) -> Bytes {
     key([&source.name, &source.peer, &source.sameness_group])
@@ -50,8 +60,8 @@ impl Grant<'_> {
     pub(super) fn name(self) -> Bytes {
         match self {
             Self::Token(it) => token_name(&it.secret_id, it.local),
-            Self::Policy(it) => name_of("policy", &key([&it.id])),
-            Self::Role(it) => name_of("role", &key([&it.id])),
+            Self::Policy(it) => policy_name(&it.id),
+            Self::Role(it) => role_name(&it.id),
             Self::AuthMethod(it) => name_of("auth-method", &key([&it.name])),
             Self::BindingRule(it) => name_of("binding-rule", &key([&it.id])),
             Self::Intention(entry, source) => {

@@ -1,8 +1,7 @@
 //! KV entries and the tombstones of deleted ones.
 //!
 //! A tombstone prevents the index of a prefix from decreasing when a key under it is deleted. It is
-//! removed after some minutes. The index of the prefix may decrease then, which clients of blocking
-//! queries must handle anyway.
+//! removed after some minutes, and [`Reaped`] then keeps the index.
 //!
 //! Entries with a TTL are additionally sorted by expiration time. The leader decides when they
 //! expire.
@@ -12,10 +11,12 @@ use std::time::Duration;
 
 use model::{Key, KvChange, KvEntry, Timestamp};
 
+use super::reaped::Reaped;
 use super::{Draft, FORGOTTEN, Tables};
 use crate::effect::Effect;
 use crate::key::Bytes;
 use crate::level::Level;
+use crate::radix::Branch;
 use crate::size;
 use crate::source::Table;
 
@@ -42,15 +43,21 @@ impl Tables {
     }
 
     pub(crate) fn prefix_index(&self, prefix: &Key) -> u64 {
-        self.prefix_index_from(prefix, || {
-            (self.kv.max_stamp(prefix), self.tombstones.max_stamp(prefix))
-        })
+        let highest = || (self.kv.max_stamp(prefix), self.tombstones.max_stamp(prefix));
+        self.prefix_index_from(prefix, |_| Branch::All, highest)
+    }
+
+    /// Returns the index up to which tombstones have been removed; 0 if none was.
+    pub(crate) fn reaped_index(&self) -> u64 {
+        self.indexes.get(&crate::key::key([FORGOTTEN])).copied().unwrap_or(0)
     }
 
     /// Returns the index of a prefix, given the highest indexes of its entries and its tombstones.
+    /// `keys` selects the same keys among the removed tombstones.
     pub(crate) fn prefix_index_from(
         &self,
         prefix: &Key,
+        keys: impl Fn(&[u8]) -> Branch,
         highest: impl FnOnce() -> (u64, u64),
     ) -> u64 {
         if prefix.is_empty() {
@@ -61,6 +68,8 @@ impl Tables {
             // The keys may have been deleted together with a higher tree. Its tombstone prevents
             // the index from decreasing.
             (0, tombstone_index) => tombstone_index.max(self.tombstones.max_stamp_above(prefix)),
+            (live, 0) => live.max(self.reaped.index(prefix, keys)),
+            // The removed tombstones are older.
             (live, tombstone_index) => live.max(tombstone_index),
         }
     }
@@ -187,22 +196,22 @@ impl Draft {
             self.tables.tombstones.pairs().map(|(key, index)| (*index, Key::new(key))).collect();
         self.tables.tombstones_size =
             self.graveyard.iter().map(|(_, key)| size::of_tombstone(key.len())).sum();
+        self.tables.reaped = Reaped::up_to(self.tables.reaped_index());
     }
 
     /// Removes the tombstones up to an index.
     pub(crate) fn reap_tombstones(&mut self, up_to: u64) {
         let mut is_any = false;
         while self.graveyard.first().is_some_and(|(index, _)| *index <= up_to)
-            && let Some((_, key)) = self.graveyard.pop_first()
+            && let Some((index, key)) = self.graveyard.pop_first()
         {
             self.tables.tombstones.remove(&key, &mut self.changes);
             self.tables.tombstones_size -= size::of_tombstone(key.len());
+            self.tables.reaped.insert(&key, index);
             is_any = true;
         }
-        let name = crate::key::key([FORGOTTEN]);
-        let before = self.tables.indexes.get(&name).copied().unwrap_or(0);
-        if is_any && before < up_to {
-            self.tables.indexes.insert(&name, up_to, &mut self.changes);
+        if is_any && self.tables.reaped_index() < up_to {
+            self.tables.indexes.insert(&crate::key::key([FORGOTTEN]), up_to, &mut self.changes);
         }
     }
 }

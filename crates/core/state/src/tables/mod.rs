@@ -22,6 +22,7 @@ mod mesh_ca;
 mod nodes;
 mod peerings;
 mod prepared_queries;
+mod reaped;
 mod restored_access;
 mod revocations;
 mod services;
@@ -50,7 +51,7 @@ use crate::watch::Changes;
 pub(crate) use acl::{AclTables, BOOTSTRAP};
 pub use census::CatalogCounts;
 pub(crate) use checks::{Full, follows_session};
-pub(crate) use grants::Grant;
+pub(crate) use grants::{Grant, policy_name, role_name};
 pub use imported::Imported;
 pub(crate) use indexes::{EXTINCTION, FORGOTTEN, MESH_EXTINCTION, mesh_key, service_key};
 pub(crate) use kv_history::{HistoricValue, HistoryIndex, HistoryState, KeyHistory};
@@ -122,6 +123,8 @@ pub(crate) struct Tables {
     pub(crate) tombstones: Tree<u64>,
     /// Size of the tombstones, in bytes.
     pub(crate) tombstones_size: u64,
+    /// Deletions whose tombstones have been removed.
+    pub(crate) reaped: reaped::Reaped,
     /// Sessions by ID.
     pub(crate) sessions: SizedTree<Session>,
     /// Sessions by node and ID.

@@ -67,7 +67,7 @@ impl Tables {
     }
 
     /// Returns the index of a revocation that is in force.
-    fn revocation(&self, name: &[u8]) -> Option<u64> {
+    pub(crate) fn revocation(&self, name: &[u8]) -> Option<u64> {
         self.indexes.get(name).copied().filter(|index| *index != REVIVED)
     }
 

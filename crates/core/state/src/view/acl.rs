@@ -45,6 +45,13 @@ impl View {
         self.tables.permission_version(accessor)
     }
 
+    /// Returns the index at which a role or policy of a token was last written or deleted; 0 if it
+    /// has no links. The token need not be stored here.
+    #[must_use]
+    pub fn links_index(&self, token: &AclToken) -> u64 {
+        self.tables.links_index(token)
+    }
+
     /// Returns watches that fire when [`Self::permission_version`] may have changed.
     #[must_use]
     pub fn permission_watches(&self, accessor: &str) -> Watches {

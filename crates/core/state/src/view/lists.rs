@@ -261,7 +261,7 @@ impl View {
         is_wanted: impl Fn(&[u8]) -> bool,
     ) -> u64 {
         let tables = &self.tables;
-        let index = tables.prefix_index_from(prefix, || {
+        let index = tables.prefix_index_from(prefix, &keys, || {
             // The tombstone of an unwanted key can stand for a tree with wanted ones.
             let deleted = tables.tombstones.max_stamp_among(prefix, &keys, |_| true);
             (tables.kv.max_stamp_among(prefix, &keys, is_wanted), deleted)

@@ -10,6 +10,7 @@ mod shared;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use model::entry::ExportedServices;
 use model::{
     AutopilotConfig, ConfigEntry, DataId, EntryKind, HealthCheck, Intention, Key, KvEntry, KvSince,
     LockDelay, MeshCa, Node, NodeCoordinate, NodeId, Peering, PreparedQuery, ServiceName, Session,
@@ -21,9 +22,7 @@ use crate::instance::Instance;
 use crate::key::key;
 use crate::snapshot::Snapshot;
 use crate::source::{Source, Table};
-use crate::tables::{
-    Draft, EXTINCTION, FORGOTTEN, Imported, MESH_EXTINCTION, Tables, mesh_key, service_key,
-};
+use crate::tables::{Draft, EXTINCTION, Imported, MESH_EXTINCTION, Tables, mesh_key, service_key};
 use crate::watch::Watches;
 
 pub use kv_history::HistoryError;
@@ -37,7 +36,7 @@ pub struct View {
 }
 
 const SERVICE_TABLES: &[Table] = &[Table::Nodes, Table::Services, Table::Checks];
-const GATEWAY_TABLES: &[Table] = &[Table::ConfigEntries, Table::ServiceNames];
+const NAME_TABLES: &[Table] = &[Table::ConfigEntries, Table::ServiceNames];
 const WILDCARD_TABLES: &[Table] = &[Table::ConfigEntries, Table::ServiceNames, Table::Services];
 const NODE_TABLES: &[Table] = &[Table::Nodes, Table::Services];
 
@@ -118,6 +117,20 @@ impl View {
     /// indexes never decrease.
     #[must_use]
     pub fn index_of(&self, source: Source<'_>) -> u64 {
+        let version = self.version_of(source);
+        match source {
+            // Only this index shows that the last gateway was deleted.
+            Source::Mesh(_) | Source::Ingress(_) => {
+                version.max(self.tables.table_index(Table::ConfigEntries))
+            }
+            _ => version,
+        }
+    }
+
+    /// Like [`Self::index_of`], for callers that only compare for equality. It falls when the last
+    /// gateway of a kind is deleted, and in return ignores config entries while there is none.
+    #[must_use]
+    pub fn version_of(&self, source: Source<'_>) -> u64 {
         self.index_by_tables(source).max(self.tables.restored.index)
     }
 
@@ -134,11 +147,15 @@ impl View {
             }
             Source::Ingress(name) => self.gateways_index(EntryKind::IngressGateway, name),
             Source::Gateway(name) => tables.tables_index(self.gateway_tables(name)),
+            Source::Entries => tables.tables_index(self.entry_tables()),
+            Source::Exports(others) => {
+                tables.tables_index(others).max(tables.tables_index(self.export_tables()))
+            }
             Source::GatewayStatus(name) => {
                 let instances = self.named_index(&service_key(name), EXTINCTION);
                 instances.max(tables.table_index(Table::ConfigEntries))
             }
-            Source::Node(name) if tables.node(name).is_none() => 0,
+            Source::Node(name) if tables.node(name).is_none() => tables.table_index(Table::Nodes),
             Source::Node(_) => tables.tables_index(NODE_TABLES),
             Source::Session(_) | Source::NodeSessions(_) => tables.table_index(Table::Sessions),
             Source::Imported(peer, service) => {
@@ -171,6 +188,12 @@ impl View {
                 watches
             }
             Source::Gateway(name) => self.table_watches(self.gateway_tables(name)),
+            Source::Entries => self.table_watches(self.entry_tables()),
+            Source::Exports(others) => {
+                let mut watches = self.table_watches(others);
+                watches.extend(self.table_watches(self.export_tables()));
+                watches
+            }
             Source::GatewayStatus(name) => {
                 let mut watches = self.named_watches(&service_key(name), EXTINCTION);
                 watches.extend(self.table_watches(&[Table::ConfigEntries]));
@@ -222,7 +245,23 @@ impl View {
 
     /// Returns the tables from which the services behind a gateway follow.
     fn gateway_tables(&self, gateway: &str) -> &'static [Table] {
-        if self.has_wildcard(gateway) { WILDCARD_TABLES } else { GATEWAY_TABLES }
+        if self.has_wildcard(gateway) { WILDCARD_TABLES } else { NAME_TABLES }
+    }
+
+    /// Returns the tables from which the exported services follow.
+    fn export_tables(&self) -> &'static [Table] {
+        let entries = self.config_entries_of(EntryKind::ExportedServices);
+        let mut exports = entries.filter_map(|entry| entry.get::<ExportedServices>());
+        let has_wildcard = exports.any(|all| all.services.iter().any(|it| it.name == WILDCARD));
+        if has_wildcard { WILDCARD_TABLES } else { NAME_TABLES }
+    }
+
+    /// Returns the tables from which config entries and their statuses follow.
+    fn entry_tables(&self) -> &'static [Table] {
+        match self.config_entries_of(EntryKind::ApiGateway).next() {
+            Some(_) => &[Table::ConfigEntries, Table::Services, Table::Checks],
+            None => &[Table::ConfigEntries],
+        }
     }
 
     /// Returns whether gateways of a kind choose services by their instances.
@@ -239,7 +278,7 @@ impl View {
         let instances = self.gateways_to(kind, service).into_iter();
         let instances =
             instances.map(|gateway| self.named_index(&service_key(&gateway), EXTINCTION)).max();
-        let index = self.tables.tables_index(GATEWAY_TABLES).max(instances.unwrap_or(0));
+        let index = self.tables.tables_index(NAME_TABLES).max(instances.unwrap_or(0));
         if !self.has_wildcards(kind) {
             return index;
         }
@@ -505,7 +544,7 @@ impl View {
     #[must_use]
     pub fn kv_changes(&self, prefix: &Key, written_since: u64, since: u64) -> KvSince {
         let tables = &self.tables;
-        let forgotten = tables.indexes.get(&key([FORGOTTEN])).copied().unwrap_or(0);
+        let forgotten = tables.reaped_index();
         let above = tables.tombstones.max_stamp_above(prefix);
         let tombstones = tables.tombstones.newer(prefix, since);
         KvSince {
@@ -591,6 +630,12 @@ impl View {
     #[must_use]
     pub fn tombstones_index(&self) -> u64 {
         self.tables.tombstones.max_stamp(&[])
+    }
+
+    /// Returns the index up to which tombstones have been removed; 0 if none was.
+    #[must_use]
+    pub fn reaped_index(&self) -> u64 {
+        self.tables.reaped_index()
     }
 
     /// Returns the lowest index of the existing tombstones. This iterates over all of them.

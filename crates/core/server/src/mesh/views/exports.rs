@@ -204,7 +204,7 @@ impl<'a> Exporter<'a> {
         let state = |target: &ExportTarget| {
             let name = ServiceName::new(&target.service);
             let sources = [Source::Mesh(&name), Source::Service(&name)];
-            (sources.map(|it| self.view.index_of(it)), self.subset(target))
+            (sources.map(|it| self.view.version_of(it)), self.subset(target))
         };
         let of_mesh = if targets.iter().any(|it| self.proxies(&it.service).next().is_some()) {
             let states = Vec::from_iter(targets.iter().map(state));

@@ -234,7 +234,10 @@ fn of_gateway(
 
 /// Returns the condition of a gateway whose instances have rejected a part of their configuration.
 fn rejection(view: &View, gateway: &str) -> Option<Condition> {
-    let report = view.checks_of(gateway).find(|it| it.kind == ApiGateway::REJECTION_CHECK)?;
+    // A check keeps the name of a renamed instance, but its changes raise the index of the new one.
+    let checks = view.instances_of(gateway).flat_map(|instance| instance.checks.iter());
+    let mut own = checks.filter(|it| !it.service_id.is_empty());
+    let report = own.find(|it| it.kind == ApiGateway::REJECTION_CHECK)?;
     Some(condition(ConditionKind::Programmed, Truth::False, Reason::Rejected, &report.notes))
 }
 
