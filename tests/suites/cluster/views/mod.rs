@@ -1,5 +1,6 @@
 //! Results that client agents follow, seen from outside, with ACLs and TLS.
 
+mod access;
 mod streams;
 
 use std::process::Command;
