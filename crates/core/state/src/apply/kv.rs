@@ -13,19 +13,20 @@ use crate::tables::{Draft, Tables};
 /// session holds the lock.
 pub(crate) fn apply_kv(draft: &mut Draft, index: u64, change: KvChange) -> Outcome {
     draft.set_time(change.time);
-    let current = draft.tables.kv.get(&change.key).map(|entry| entry.modify_index);
+    let is_current =
+        draft.tables.kv.get(&change.key).map(|entry| draft.tables.is_at_index(entry, change.index));
     match change.verb {
         KvVerb::Set => draft.put_key(index, change),
         KvVerb::Cas => {
             // No entry has the index 0, so it means that the entry must not exist.
-            if current.unwrap_or(0) != change.index {
+            if !is_current.unwrap_or(change.index == 0) {
                 return Outcome::Bool(false);
             }
             draft.put_key(index, change);
         }
         KvVerb::Delete => draft.delete_key(index, &change.key),
         KvVerb::DeleteCas => {
-            if current.is_some_and(|current| current != change.index) {
+            if is_current == Some(false) {
                 return Outcome::Bool(false);
             }
             draft.delete_key(index, &change.key);

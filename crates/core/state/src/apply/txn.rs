@@ -248,7 +248,7 @@ fn read_txn(tables: &Tables, operation: &TxnRead) -> Results {
             Ok(tables.kv.prefix(prefix).map(|entry| TxnResult::Kv(Arc::clone(entry))).collect())
         }
         TxnRead::KvIndex { key, index } => match tables.kv.get(key) {
-            Some(entry) if entry.modify_index == *index => Ok(without_value(tables, key)),
+            Some(entry) if tables.is_at_index(entry, *index) => Ok(without_value(tables, key)),
             Some(entry) => Err(Rejection::Conflict(format!(
                 "failed index check for key {}, current modify index {} != {index}",
                 quoted(key.as_bytes()),

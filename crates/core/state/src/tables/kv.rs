@@ -36,6 +36,14 @@ impl Tables {
         self.kv.get(key).map_or_else(|| self.table_index(Table::Kv), |entry| entry.modify_index)
     }
 
+    /// Returns whether an entry is unchanged since a caller has read it at an index. Libraries such
+    /// as libkv pass the index of the read, which for a restored entry is that of the restore.
+    pub(crate) fn is_at_index(&self, entry: &KvEntry, index: u64) -> bool {
+        index == entry.modify_index
+            || (self.level >= Level::FENCING_OFFSET
+                && index == entry.modify_index.max(self.restored.index))
+    }
+
     /// Returns the entries that expire up to a given time, sorted by expiration time and limited to
     /// `max`.
     pub(crate) fn due(&self, until: Timestamp, max: usize) -> impl Iterator<Item = &Arc<KvEntry>> {

@@ -175,3 +175,33 @@ fn a_denial_in_new_servers_outlasts_an_older_snapshot_with_a_higher_index() {
     assert!(cluster.0.reader().view().config_entry(kind, "db").is_some());
     assert_eq!(cluster.0.index(), 1006);
 }
+
+#[test]
+fn compare_and_set_accepts_the_index_of_a_read_after_a_restore() {
+    let change = |verb, key: &str, index| {
+        let value = model::Blob::new(format!("{index}").into_bytes());
+        Command::KvChange(KvChange { verb, key: key.into(), index, value, ..KvChange::default() })
+    };
+    // Older servers apply the same commands until the level is raised.
+    for (level, is_accepted) in [(Level::SUPPORTED, true), (Level::KEY_HISTORY_TIMES, false)] {
+        let mut cluster = Cluster::start(level, 1);
+        for key in ["a", "b", "c"] {
+            cluster.apply(&change(KvVerb::Set, key, 0));
+        }
+        let (modified, snapshot) = (cluster.0.index(), cluster.save());
+        cluster.restore(&snapshot, 1);
+        let read = cluster.0.reader().view().index_of(state::Source::Key(&"a".into()));
+        for (verb, key, index, expected) in [
+            (KvVerb::Cas, "a", read - 1, false),
+            (KvVerb::Cas, "a", read, is_accepted),
+            (KvVerb::Cas, "a", read, false),
+            (KvVerb::DeleteCas, "a", read, false),
+            (KvVerb::DeleteCas, "b", read, is_accepted),
+            (KvVerb::Cas, "b", read, false),
+            (KvVerb::Cas, "c", modified, true),
+        ] {
+            let outcome = cluster.apply(&change(verb, key, index));
+            assert_eq!(outcome, Outcome::Bool(expected), "{level:?} {verb:?} {key} {index}");
+        }
+    }
+}
