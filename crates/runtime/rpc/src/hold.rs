@@ -23,7 +23,7 @@ impl Hold {
     #[must_use]
     pub fn new(time: Duration, request: &Request) -> Self {
         let until = || Instant::now() + message::time_limit(request);
-        Self { time, end: None, renewable_until: message::is_blocking(request).then(until) }
+        Self { time, end: None, renewable_until: request.action.blocks().then(until) }
     }
 
     /// Returns the end of the retries. They count from the first call after the start or a renewal.

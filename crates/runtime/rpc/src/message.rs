@@ -358,15 +358,6 @@ pub fn time_limit(request: &Request) -> Duration {
     }
 }
 
-/// Returns whether a request can wait for a change.
-#[must_use]
-pub fn is_blocking(request: &Request) -> bool {
-    match &request.action {
-        Action::Read(options, _) => options.min_index > 0,
-        action => action.describe().can_block,
-    }
-}
-
 /// Returns whether an encoded call must not be repeated once it has started.
 pub(crate) fn is_write(method: u8, payload: &[u8]) -> bool {
     Method::from_byte(method).is_some_and(|method| match method {

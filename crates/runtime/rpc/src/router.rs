@@ -72,8 +72,8 @@ impl Router {
     /// if no server could be reached within the hold timeout (seven seconds by default).
     pub async fn call(&self, request: Request) -> Result<Response, RequestError> {
         let span = Span::part("rpc", Kind::Client);
-        let watches_lock = message::is_blocking(&request)
-            && request.action.describe().priority == Priority::System;
+        let watches_lock =
+            request.action.blocks() && request.action.describe().priority == Priority::System;
         let response = tokio::select! {
             biased;
             response = span.run(self.send_request(request)) => response,
@@ -95,7 +95,7 @@ impl Router {
         let may_repeat = message::is_read(&request);
         let limit = message::time_limit(&request);
         let mut payload = message::encode_request(&request);
-        let is_blocking = message::is_blocking(&request);
+        let is_blocking = request.action.blocks();
         let mut hold = Hold::new(self.hold, &request);
         let mut failed = Vec::new();
         let mut rounds = 0;

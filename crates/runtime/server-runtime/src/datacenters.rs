@@ -409,7 +409,7 @@ impl Datacenters {
             let target = target(&server, ConnectionKind::Requests);
             // A blocking query would need long to notice that the next link loses packets too.
             if has_lost
-                && message::is_blocking(request)
+                && request.action.blocks()
                 && remote.pool.check(target, true).await.is_none()
             {
                 reasons

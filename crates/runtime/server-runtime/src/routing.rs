@@ -405,7 +405,7 @@ async fn wait_for_change(
     let backoff = async {
         if !has_leader {
             tokio::time::sleep_until(give_up).await;
-        } else if message::is_blocking(request) {
+        } else if request.action.blocks() {
             // A follower loses the watches of all its agents at once. Frequent retries would keep
             // its cores busy during the election.
             let delay = limits::HOLD_RETRY.delay(tries.saturating_mul(2));

@@ -77,6 +77,15 @@ impl Action {
             Self::Cluster(request) => of_cluster(request),
         }
     }
+
+    /// Returns whether the request waits for a change.
+    #[must_use]
+    pub fn blocks(&self) -> bool {
+        match self {
+            Self::Read(options, _) => options.min_index > 0,
+            Self::Write(_) | Self::Cluster(_) => self.describe().can_block,
+        }
+    }
 }
 
 impl Query {

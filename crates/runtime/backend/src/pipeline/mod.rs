@@ -69,12 +69,12 @@ impl Work {
     /// Describes a request to the servers.
     #[must_use]
     pub fn of(action: &Action) -> Self {
-        let Description { label: (verb, route), priority, can_block, .. } = action.describe();
-        let blocks = match action {
-            Action::Read(options, _) => options.min_index > 0,
-            _ => can_block,
-        };
-        Self { endpoint: Endpoint(verb, route), priority, lifetime: Lifetime::of_call(blocks) }
+        let Description { label: (verb, route), priority, .. } = action.describe();
+        Self {
+            endpoint: Endpoint(verb, route),
+            priority,
+            lifetime: Lifetime::of_call(action.blocks()),
+        }
     }
 
     /// Returns the class of the request's memory.
