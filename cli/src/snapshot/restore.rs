@@ -88,7 +88,7 @@ fn has_tokens(file: &mut File) -> Result<bool> {
 /// may have failed after the last step.
 fn is_refusal(error: &client::Error) -> bool {
     match error {
-        client::Error::Connect { .. } => true,
+        client::Error::Connect { .. } | client::Error::NeedsConcord { .. } => true,
         client::Error::Status { status, body, .. } => {
             matches!(*status, 400 | 403 | 413 | 429)
                 || [

@@ -214,6 +214,7 @@ fn every_route_refuses_near_misses_and_every_write_the_parameters_that_it_lacks(
     for path in ["services", "node/n1"] {
         assert_refused(&agent, ("GET", &format!("/v1/internal/ui/{path}?peer=a"), ""), "peer");
     }
+    assert_refused(&agent, ("GET", "/v1/health/prometheus?peer=a", ""), "peer");
 }
 
 #[test]
@@ -241,7 +242,9 @@ fn every_read_ignores_the_parameters_that_consul_has_elsewhere() {
         }
         let path = format!("{pattern}{}", if pattern.ends_with('/') { "web" } else { "" });
         let own = http_api::parameters_of(method, pattern);
-        let has_peers = ["/v1/internal/ui/services", "/v1/internal/ui/node/"].contains(&pattern);
+        let has_peers =
+            ["/v1/health/prometheus", "/v1/internal/ui/services", "/v1/internal/ui/node/"]
+                .contains(&pattern);
         let ignored = of_consul.iter().filter(|name| !own.contains(name));
         let ignored = Vec::from_iter(ignored.filter(|name| !has_peers || **name != "peer"));
         for value in ["", "1", "zz"] {

@@ -115,6 +115,12 @@ impl Error {
         }
     }
 
+    /// Returns whether the agent was reached, and has refused the request or cannot serve it.
+    #[must_use]
+    pub fn is_refusal(&self) -> bool {
+        matches!(self, Self::Status { .. } | Self::NeedsConcord { .. })
+    }
+
     /// Returns whether the agent could not answer for now, for example because it reaches no
     /// server.
     #[must_use]

@@ -105,9 +105,8 @@ impl Client {
                     limit = limit.div_ceil(4);
                     continue;
                 }
-                Err(Error::NeedsConcord { .. }) if bytes == 0 => return Ok(Paging::Refused),
                 Err(error) if error.is_unavailable() => return Err(error),
-                Err(error) if bytes == 0 && (error.status().is_some() || error.is_too_large()) => {
+                Err(error) if bytes == 0 && (error.is_refusal() || error.is_too_large()) => {
                     return Ok(Paging::Refused);
                 }
                 Err(error) => return Err(error),

@@ -152,7 +152,7 @@ impl Connector {
 struct Connection {
     sender: SendRequest<RequestBody>,
     /// True if an agent of Concord has identified itself. That holds for this connection only,
-    /// because a migration replaces the agent at an address, and a load balancer can have both.
+    /// because a migration replaces the agent at an address, and a TCP balancer can have both.
     is_concord: bool,
 }
 

@@ -7,7 +7,7 @@ use server::request::{Query, TargetQuery};
 
 use super::extract::{Call, parse_bool};
 use super::reply::{Failure, HttpResult, Reply};
-use super::stream;
+use super::{internal, stream};
 
 /// Returns the instances of a service with their checks.
 pub async fn service(call: &mut Call<'_>) -> HttpResult {
@@ -36,6 +36,7 @@ pub async fn services(call: &mut Call<'_>) -> HttpResult {
 
 /// Returns instances as targets for the HTTP service discovery of Prometheus.
 pub async fn prometheus(call: &mut Call<'_>) -> HttpResult {
+    internal::refuse_peer(call)?;
     let options = call.read_options_of_all()?;
     if call.query.all("service").any(str::is_empty) {
         return Err(Failure::bad_request("Missing service name: omit ?service to list all"));

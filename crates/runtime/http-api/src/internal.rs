@@ -14,8 +14,8 @@ pub async fn services(call: &mut Call<'_>) -> HttpResult {
     list(call, UiQuery::Services).await
 }
 
-/// Refuses `?peer` where Consul applies it, because the local objects would pass for the peer's.
-fn refuse_peer(call: &Call<'_>) -> Result<(), Failure> {
+/// Refuses `?peer` for a list of services or nodes, because the local ones would pass for the peer's.
+pub(crate) fn refuse_peer(call: &Call<'_>) -> Result<(), Failure> {
     if call.query.text("peer").is_empty() {
         return Ok(());
     }

@@ -82,21 +82,19 @@ impl rpc::calls::Handler for RpcHandler {
                     message::encode(&offer.map(|offer| server.handle_offer(&offer))).into()
                 }
                 (ConnectionKind::Requests, Some(Method::Pull)) => {
-                    Box::pin(answer(&server, "Pull", &payload, |pull| server.pull(pull)))
+                    Box::pin(answer(&server, &payload, |pull| server.pull(pull)))
                         .await
                         .unwrap_or_else(failure)
                 }
                 (ConnectionKind::Requests, Some(Method::Push)) => {
-                    Box::pin(answer(&server, "Push", &payload, |push| server.push(push)))
+                    Box::pin(answer(&server, &payload, |push| server.push(push)))
                         .await
                         .unwrap_or_else(failure)
                 }
                 (ConnectionKind::AutoConfig, Some(Method::AutoConfig)) => {
-                    Box::pin(answer(&server, "AutoConfig", &payload, |it| {
-                        server.configure_client(it)
-                    }))
-                    .await
-                    .unwrap_or_else(failure)
+                    Box::pin(answer(&server, &payload, |it| server.configure_client(it)))
+                        .await
+                        .unwrap_or_else(failure)
                 }
                 (
                     ConnectionKind::Entries
@@ -125,12 +123,12 @@ async fn admit(account: &Account, payload: &[u8]) -> Result<Decoding, RequestErr
 /// Decodes and executes a call that does not block, when there is memory for it.
 async fn answer<T: DeserializeOwned, R: Serialize, F: Future<Output = Result<R, RequestError>>>(
     server: &Server,
-    name: &'static str,
     payload: &[u8],
     execute: impl FnOnce(T) -> F,
 ) -> Result<Reply, RequestError> {
     let account = server.account_of_call(payload, RequestContext::current().source);
-    let work = Work::new(Endpoint("RPC", name), Lifetime::Brief);
+    // Chunks of snapshots and first calls of agents are only admitted, and have no records.
+    let work = Work::new(Endpoint("RPC", "transfer"), Lifetime::Brief);
     let admission = Admission::new(&account, &work, admit(&account, payload).await?).await?;
     let response = match message::decode_bounded(payload) {
         Ok(call) => execute(call).await,

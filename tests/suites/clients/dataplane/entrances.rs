@@ -122,6 +122,12 @@ fn cases(server: &Agent) -> Vec<Case> {
         ("Health.ServiceNodes", of_mesh),
         None,
     );
+    let of_peer = json!({"ServiceName": "web", "Connect": true, "PeerName": "p"});
+    let imported = (
+        ("GET", "/v1/health/connect/", "web?peer=p", Value::Null),
+        ("Health.ServiceNodes", of_peer),
+        None,
+    );
     let removal =
         (("PUT", "/v1/catalog/deregister", "", both.clone()), ("Catalog.Deregister", both), None);
     let table = [
@@ -130,6 +136,7 @@ fn cases(server: &Agent) -> Vec<Case> {
         ("logout of another kind of token", &logout, &root, 403),
         ("proxies", &proxies, &root, 200),
         ("proxies without service:read", &proxies, &powerless, 403),
+        ("proxies of a peer without service:read", &imported, &powerless, 403),
         ("proxies with an unknown token", &proxies, &unknown, 403),
         ("deregistration of an instance and a check", &removal, &root, 200),
         ("deregistration without service:write", &removal, &powerless, 403),

@@ -26,7 +26,7 @@ pub(super) async fn synchronize(
             Step::Register(id, instance) => {
                 match consul.catalog_register(&registration(kind, &id, &instance, workloads)).await
                 {
-                    Err(error) if error.status().is_none() => return Err(error),
+                    Err(error) if !error.is_refusal() => return Err(error),
                     result => refused.extend(result.err().map(|error| (id, error))),
                 }
             }

@@ -224,7 +224,7 @@ impl NodeAccess<'_> {
                 AclChange::Delete(id) => self.consul.acl_delete(&[kind, &id], datacenter).await,
             };
             match result {
-                Err(error) if error.status().is_none() => return Err(error.into()),
+                Err(error) if !error.is_refusal() => return Err(error.into()),
                 result => outcome = outcome.and(result),
             }
         }

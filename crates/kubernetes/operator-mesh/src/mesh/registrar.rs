@@ -373,7 +373,7 @@ impl Registrar {
         for (&(id, ref request), result) in requests.iter().zip(join_all(sent).await) {
             match result {
                 Ok(_) => self.diff.note_registration(id),
-                Err(error) if error.status().is_none() || is_denial(&error) => return Err(error),
+                Err(error) if !error.is_refusal() || is_denial(&error) => return Err(error),
                 // Consul has the same status for invalid instances and for its own failures.
                 Err(error) => {
                     if self.data.contains_key(id) {

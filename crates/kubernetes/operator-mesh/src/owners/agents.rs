@@ -159,7 +159,7 @@ impl Agents {
                 Ok(None)
             }
             Ok(_) => Ok(None),
-            Err(error) if error.status().is_some() => Ok(Some(error)),
+            Err(error) if error.is_refusal() => Ok(Some(error)),
             Err(error) => Err(error.into()),
         }
     }

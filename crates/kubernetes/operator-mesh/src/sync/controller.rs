@@ -400,7 +400,7 @@ async fn apply_changes(
                     consul.catalog_register(&registration(node, &id, &instance)).await
                 {
                     // Consul has the same status for invalid instances and for its own failures.
-                    if error.status().is_none() {
+                    if !error.is_refusal() {
                         return Err(error);
                     }
                     denied.extend(is_denial(&error).then_some(instance.name));

@@ -47,7 +47,7 @@ impl SyncError {
                 "NotPermitted"
             }
             Self::Prerequisite(_) => "MissingInput",
-            Self::Consul(error) if error.status().is_some() => "Refused",
+            Self::Consul(error) if error.is_refusal() => "Refused",
             Self::Access(_) | Self::Consul(_) => "Unreachable",
             Self::Kube(_) => "KubernetesAPI",
         };

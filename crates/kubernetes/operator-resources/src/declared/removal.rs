@@ -80,7 +80,7 @@ async fn prepare_transfer<K: DesiredObject>(
     let Some(live) = live.filter(|live| may_change(object, live)) else { return Ok(false) };
     overlap::keep_intentions(resources, successor, &mut desired, &live).await?;
     match objects::write(&consul, &desired, Some(&live)).await {
-        Err(error) if error.status().is_none() => Err(error.into()),
+        Err(error) if !error.is_refusal() => Err(error.into()),
         written => Ok(written.is_ok()),
     }
 }

@@ -69,7 +69,7 @@ impl Comparison<'_> {
         for (name, group) in &groups {
             match self.compare(name, group).await {
                 Ok(found) => findings.extend(found),
-                Err(ComparisonError::Consul(error)) if error.status().is_some() => {
+                Err(ComparisonError::Consul(error)) if error.is_refusal() => {
                     let cause = Cause::Refused(error.to_string());
                     findings.extend(group.iter().map(|row| ((*row).clone(), cause.clone())));
                 }

@@ -229,7 +229,7 @@ impl Catalog {
             match response {
                 Ok((part, true)) => drop(self.parts.insert(part.id.clone(), part)),
                 Ok((part, false)) => drop(self.parts.remove(&part.id)),
-                Err(error) if error.status().is_none() => return Err(error),
+                Err(error) if !error.is_refusal() => return Err(error),
                 Err(error) => result = result.and(Err(error)),
             }
         }

@@ -47,7 +47,7 @@ impl PeeringError {
             Self::Access(AccessError::NotPermitted(_) | AccessError::ExternalServers(_)) => {
                 "NotPermitted"
             }
-            Self::Consul(error) if error.status().is_some() => "Refused",
+            Self::Consul(error) if error.is_refusal() => "Refused",
             Self::Access(_) | Self::Consul(_) | Self::EmptyResponse => "Unreachable",
             Self::Kube(_) => "KubernetesAPI",
         };

@@ -20,6 +20,7 @@ pub async fn check_query(
     elsewhere: Option<&str>,
     query: &Query,
 ) -> Result<(), RequestError> {
+    let query = if let Query::Imported { query, .. } = query { query } else { query };
     let (Query::MeshHealth { service, .. } | Query::IngressHealth { service, .. }) = query else {
         return Ok(());
     };
