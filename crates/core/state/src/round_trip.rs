@@ -110,6 +110,8 @@ fn dump(tables: &Tables) -> Vec<Dumped> {
         kv,
         expiries,
         tombstones,
+        // A snapshot only has the index up to which tombstones were removed.
+        reaped: _,
         sessions,
         node_sessions,
         session_checks,

@@ -35,14 +35,18 @@ struct Datacenter {
 impl Datacenter {
     /// Starts the servers. [`READER`] can read all rows except row 0.
     fn start(servers: usize, rows: usize) -> Self {
+        Self::start_with(servers, rows, &[])
+    }
+
+    fn start_with(servers: usize, rows: usize, flags: &[&str]) -> Self {
         let authority = TestCa::new("views");
         authority.issue("server", &["server.dc1.consul"], 2099);
         authority.issue("client", &["client.dc1.consul"], 2099);
         let mut cluster = Cluster { servers: Vec::new() };
         for _ in 0..servers {
             let expect = format!("-bootstrap-expect={servers}");
-            cluster
-                .add(&Program::ours(), &[&expect, HARDENED, METRICS, &tls(&authority, "server")]);
+            let common: [&str; 4] = [&expect, HARDENED, METRICS, &tls(&authority, "server")];
+            cluster.add(&Program::ours(), &[&common[..], flags].concat());
         }
         let mut this = Self { servers: cluster.servers, authority, policy: String::new() };
         eventually("all servers vote", LIMIT, || {
