@@ -26,8 +26,8 @@ use crate::acl::{AclQuery, Caller, Guard, visibility};
 use crate::endpoint;
 use crate::endpoint::listing::Listing;
 use crate::limits::{
-    COMPARED_ROWS_MAX, FILTER_STEPS_MAX, JITTER_PART, UNAUTHENTICATED_FILTER_STEPS_MAX,
-    WAIT_DEFAULT, WAIT_MAX,
+    COMPARED_ROWS_MAX, FILTER_STEPS_MAX, FOREIGN_INDEX_WAIT, JITTER_PART,
+    UNAUTHENTICATED_FILTER_STEPS_MAX, WAIT_DEFAULT, WAIT_MAX,
 };
 use crate::request::views::HeldView;
 use crate::request::{Body, ErrorKind, Form, Page, Query, ReadOptions, RequestError, UiQuery};
@@ -117,7 +117,7 @@ where
     }
     // The slot is held while waiting, so that the cache does not evict the entry of this query. The
     // caller is not, because its rules can be large.
-    let (accessor, permissions, _slot) = {
+    let (accessor, permissions, restore_index, wait_max, _slot) = {
         let view = reader.load();
         let caller = requester.caller(&view, &read.query)?;
         if read.held.and_then(|it| it.permissions).is_some_and(|it| it != caller.policies_hash()) {
@@ -130,7 +130,11 @@ where
         let feed = listing.and_then(|(key, listing)| shared.feeds.hold(&view, &key, &listing));
         let is_cached = feed.is_none() && read.form == Form::Json;
         let slot = (feed, is_cached.then(|| shared.slot(&read.key(&caller))));
-        (caller.accessor().to_owned(), view.permission_version(caller.accessor()), slot)
+        // The index may be from lost servers. This state could take days to reach it.
+        let is_foreign = min_index > view.index() && view.restore_index() > 0;
+        let wait_max = if is_foreign { FOREIGN_INDEX_WAIT } else { Duration::MAX };
+        let permissions = view.permission_version(caller.accessor());
+        (caller.accessor().to_owned(), permissions, view.restore_index(), wait_max, slot)
     };
     let mut sleep = Some(sleep);
     let mut deadline = pin!(None);
@@ -140,16 +144,16 @@ where
         let (source, of_token) = {
             let view = reader.load();
             let caller = requester.caller(&view, &read.query)?;
-            let is_permitted_alike = view.permission_version(&accessor) == permissions;
-            match if is_permitted_alike { wait.check(&read, &view, &caller) } else { Next::Answer }
-            {
+            let is_comparable = view.permission_version(&accessor) == permissions
+                && view.restore_index() == restore_index;
+            match if is_comparable { wait.check(&read, &view, &caller) } else { Next::Answer } {
                 Next::Answer => return read.answer_as(&view, &caller),
                 Next::Reload => continue,
                 Next::Await(source) => (source, view.permission_watches(&accessor)),
             }
         };
         if let Some(sleep) = sleep.take() {
-            deadline.set(Some(sleep(wait_time(options.wait_ms, random))));
+            deadline.set(Some(sleep(wait_time(options.wait_ms, random).min(wait_max))));
         }
         let Some(timer) = deadline.as_mut().as_pin_mut() else {
             return read.answer(&reader.load());
@@ -173,7 +177,6 @@ struct Known {
     fingerprint: Fingerprint,
     /// Latest index at which the result was found to be the same.
     index: u64,
-    restore_index: u64,
     /// Watches of the rows that the query has read then; `None` if only its source is watched.
     reads: Option<Watches>,
 }
@@ -205,7 +208,6 @@ impl Wait {
     fn check(&mut self, read: &Read<'_>, view: &View, caller: &Caller) -> Next {
         let index = read.index(view, caller);
         let needs_result = match &self.known {
-            Some(known) if known.restore_index != view.restore_index() => return Next::Answer,
             Some(known) => known.reads.as_ref().map_or(known.index != index, |it| !it.are_fresh()),
             None if index > self.min_index => return Next::Answer,
             // A server that lags behind the caller has an older result than the caller.
@@ -226,8 +228,7 @@ impl Wait {
                         it == fingerprint && self.visited <= COMPARED_ROWS_MAX
                     }) =>
                 {
-                    let restore_index = view.restore_index();
-                    self.known = Some(Box::new(Known { fingerprint, index, restore_index, reads }));
+                    self.known = Some(Box::new(Known { fingerprint, index, reads }));
                 }
                 _ if before.is_some() => return Next::Answer,
                 _ => self.compares = false,
@@ -287,7 +288,6 @@ struct Read<'a> {
     shared: &'a ResultCache,
     form: Form,
     is_waiting: bool,
-    min_index: u64,
     held: Option<&'a HeldView>,
     has_deltas: bool,
 }
@@ -319,7 +319,6 @@ impl<'a> Read<'a> {
             shared,
             form,
             is_waiting,
-            min_index: options.min_index,
         })
     }
 
@@ -354,16 +353,6 @@ impl<'a> Read<'a> {
             index = index.max(view.index_of(CENTRAL_CONFIG));
         }
         visibility::with_permissions(index, caller, &self.query)
-    }
-
-    /// Returns the index for a response. Servers know more or less about removed tombstones, so the
-    /// caller can have a higher index for the same keys from another one. It keeps that index.
-    fn reported_index(&self, view: &View, caller: &Caller) -> u64 {
-        let index = self.index(view, caller).max(1);
-        let keeps_index = self.min_index > index
-            && matches!(self.source(), Source::Prefix(_))
-            && self.min_index <= view.reaped_index();
-        if keeps_index { self.min_index } else { index }
     }
 
     /// Returns whether each change of the index counts as a change of the result, so that no
@@ -474,7 +463,7 @@ impl<'a> Read<'a> {
     fn answer_as(&self, view: &View, caller: &Caller) -> Result<Reading, RequestError> {
         // The index is taken from this view even if the cached result is from another one. The
         // result is never older than the index.
-        let index = self.reported_index(view, caller);
+        let index = self.index(view, caller).max(1);
         let delta = match self.held.zip(self.listing(caller)) {
             Some((held, (key, listing))) => self.shared.feeds.answer(view, &key, &listing, held)?,
             None => None,

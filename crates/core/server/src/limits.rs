@@ -22,6 +22,9 @@ pub const WAIT_DEFAULT: Duration = Duration::from_secs(300);
 
 /// Maximum duration of blocking queries, without jitter.
 pub const WAIT_MAX: Duration = Duration::from_secs(600);
+/// Maximum duration of a blocking query whose index is above that of a restored state. Without any
+/// wait, a client that never lowers its index would repeat its request without a pause.
+pub const FOREIGN_INDEX_WAIT: Duration = Duration::from_secs(5);
 
 /// Fraction of its duration by which a blocking query may wait longer. The jitter prevents queries
 /// that started together from returning together.

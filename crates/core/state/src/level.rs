@@ -14,7 +14,7 @@
 //! | 14 | a session can be bound to its own critical check; a restore records the lineage of the state; a copy of keys matches whole path segments |
 //! | 15 | deleted grants are recorded and stay deleted in a restore; a restore can keep tokens, raise the index to the clock, and begin a standby |
 //! | 16 | the key history can be read by time |
-//! | 17 | a restore raises only the fencing tokens to the clock, and no longer the index; compare-and-set accepts the index of the restore for a restored key |
+//! | 17 | a restore raises only the fencing tokens to the clock, and no longer the index; compare-and-set accepts the index of the restore for a restored key; snapshots have the removed tombstones |
 //!
 //! A few commands have another effect at level 1: for example, revoked management tokens are not
 //! recorded yet. These rules must stay, because each log begins at level 1, and a replay must

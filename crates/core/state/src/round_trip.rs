@@ -110,8 +110,7 @@ fn dump(tables: &Tables) -> Vec<Dumped> {
         kv,
         expiries,
         tombstones,
-        // A snapshot only has the index up to which tombstones were removed.
-        reaped: _,
+        reaped: _, // It depends on the level; the tests of indexes in `server` cover it.
         sessions,
         node_sessions,
         session_checks,

@@ -69,6 +69,8 @@ const IMPORTED_SERVICE: u8 = 72;
 const MIGRATION: u8 = 82;
 const STANDBY: u8 = 84;
 const FENCING_OFFSET: u8 = 85;
+const REAPED_KEY: u8 = 86;
+const REAPED_FOLDER: u8 = 87;
 // Programs that know no levels can skip these, because level 2 adds no data of users.
 const LEVEL: u8 = IGNORABLE | 80;
 const DATA_IDS: u8 = IGNORABLE | 81;
@@ -115,6 +117,7 @@ impl Snapshot {
         tables.staged = None;
         tables.migration = None;
         tables.acl.server_secret = None;
+        tables.forget_reaped();
         Self { tables }
     }
 
@@ -283,9 +286,7 @@ impl Snapshot {
         for entry in self.tables.kv.iter() {
             out.record(KV, entry)?;
         }
-        for (key, index) in self.tables.tombstones.pairs() {
-            out.record(TOMBSTONE, &StampRecord { key: Key::new(key), index: *index })?;
-        }
+        write_deletions(&self.tables, &mut out)?;
         if self.tables.history != HistoryState::default() {
             out.record(KV_HISTORY, &self.tables.history)?;
         }
@@ -330,6 +331,17 @@ impl Snapshot {
         out.write(&crc.to_le_bytes())?;
         Ok(out.bytes)
     }
+}
+
+fn write_deletions(tables: &Tables, out: &mut Output<'_>) -> io::Result<()> {
+    let reaped = [(REAPED_KEY, &tables.reaped.keys), (REAPED_FOLDER, &tables.reaped.folders)];
+    let reaped = reaped.into_iter().filter(|_| tables.level >= Level::FENCING_OFFSET);
+    for (kind, deletions) in std::iter::once((TOMBSTONE, &tables.tombstones)).chain(reaped) {
+        for (key, index) in deletions.pairs() {
+            out.record(kind, &StampRecord { key: Key::new(key), index: *index })?;
+        }
+    }
+    Ok(())
 }
 
 fn write_mesh(tables: &Tables, out: &mut Output<'_>) -> io::Result<()> {
@@ -522,6 +534,7 @@ fn name(kind: u8) -> Option<&'static str> {
         MIGRATION => "Migration",
         STANDBY => "Standby",
         FENCING_OFFSET => "Fencing offset",
+        REAPED_KEY | REAPED_FOLDER => "Removed tombstone",
         SESSION => "Session",
         HELD_LOCK => "Held lock",
         LOCK_DELAY => "Lock delay",
@@ -574,6 +587,14 @@ pub(crate) fn read_record(
         TOMBSTONE => {
             let record: StampRecord = decode(body).map_err(malformed)?;
             draft.tables.tombstones.insert(&record.key, record.index, &mut draft.changes);
+        }
+        REAPED_KEY => {
+            let record: StampRecord = decode(body).map_err(malformed)?;
+            draft.tables.reaped.insert(&record.key, record.index);
+        }
+        REAPED_FOLDER => {
+            let record: StampRecord = decode(body).map_err(malformed)?;
+            draft.tables.reaped.insert_folder(&record.key, record.index);
         }
         INDEX => {
             let record: StampRecord = decode(body).map_err(malformed)?;

@@ -215,6 +215,9 @@ fn raise_level(draft: &mut Draft, index: u64, level: Level) -> Outcome {
         if level >= Level::REVOCATIONS && draft.tables.level < Level::REVOCATIONS {
             draft.begin_revocations(index);
         }
+        if level >= Level::FENCING_OFFSET && draft.tables.level < Level::FENCING_OFFSET {
+            draft.tables.forget_reaped();
+        }
         draft.tables.level = level;
         draft.allocate_configured_virtual_ips(index);
     }

@@ -60,6 +60,11 @@ impl Tables {
         self.indexes.get(&crate::key::key([FORGOTTEN])).copied().unwrap_or(0)
     }
 
+    /// Forgets which keys the removed tombstones had.
+    pub(crate) fn forget_reaped(&mut self) {
+        self.reaped = Reaped::up_to(self.reaped_index());
+    }
+
     /// Returns the index of a prefix, given the highest indexes of its entries and its tombstones.
     /// `keys` selects the same keys among the removed tombstones.
     pub(crate) fn prefix_index_from(
@@ -204,7 +209,9 @@ impl Draft {
             self.tables.tombstones.pairs().map(|(key, index)| (*index, Key::new(key))).collect();
         self.tables.tombstones_size =
             self.graveyard.iter().map(|(_, key)| size::of_tombstone(key.len())).sum();
-        self.tables.reaped = Reaped::up_to(self.tables.reaped_index());
+        if self.tables.reaped.is_empty() {
+            self.tables.forget_reaped();
+        }
     }
 
     /// Removes the tombstones up to an index.

@@ -4,9 +4,11 @@
 //! whenever the leader removes tombstones, and programs such as Spring Cloud Consul reload their
 //! configuration for each new index.
 //!
-//! The record is not in the snapshot, and no command depends on it. Where a server lacks the
-//! details, it assumes a deletion in a whole folder or among all keys. Its index for a prefix can
-//! then be higher than on another server, and both are higher than the last change.
+//! Where the record lacks the details, it assumes a deletion in a whole folder or among all keys.
+//! It is the same on all servers, and part of their snapshots. Below [`Level::FENCING_OFFSET`], a
+//! restart loses it, so all servers begin it again when they reach that level.
+//!
+//! [`Level::FENCING_OFFSET`]: crate::Level::FENCING_OFFSET
 
 use crate::limits::REAPED_BYTES_MAX;
 use crate::radix::{Branch, Tree};
@@ -17,10 +19,10 @@ use crate::watch::Changes;
 #[derive(Clone, Default)]
 pub(crate) struct Reaped {
     /// Index of the deletion by deleted key or prefix.
-    keys: Tree<u64>,
+    pub(crate) keys: Tree<u64>,
     /// Index up to which any key may have been deleted, by top-level folder. The empty name stands
     /// for all keys.
-    folders: Tree<u64>,
+    pub(crate) folders: Tree<u64>,
     bytes: u64,
 }
 
@@ -33,8 +35,14 @@ impl Reaped {
     /// Creates a record in which any key may have been deleted up to an index.
     pub(crate) fn up_to(index: u64) -> Self {
         let mut reaped = Self::default();
-        reaped.insert_folder(&[], index);
+        if index > 0 {
+            reaped.insert_folder(&[], index);
+        }
         reaped
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.bytes == 0
     }
 
     /// Records a deletion. Its index must not be lower than the recorded ones.
@@ -54,9 +62,12 @@ impl Reaped {
         }
     }
 
-    fn insert_folder(&mut self, name: &[u8], index: u64) {
-        if self.folders.get(name).is_none_or(|known| *known < index) {
-            self.folders.insert(name, index, &mut Changes::ignored());
+    /// Records that any key in a top-level folder may have been deleted up to an index.
+    pub(crate) fn insert_folder(&mut self, name: &[u8], index: u64) {
+        if self.folders.get(name).is_none_or(|known| *known < index)
+            && self.folders.insert(name, index, &mut Changes::ignored()).is_none()
+        {
+            self.bytes += size::of_tombstone(name.len());
         }
     }
 

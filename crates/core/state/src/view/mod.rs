@@ -632,12 +632,6 @@ impl View {
         self.tables.tombstones.max_stamp(&[])
     }
 
-    /// Returns the index up to which tombstones have been removed; 0 if none was.
-    #[must_use]
-    pub fn reaped_index(&self) -> u64 {
-        self.tables.reaped_index()
-    }
-
     /// Returns the lowest index of the existing tombstones. This iterates over all of them.
     #[must_use]
     pub fn oldest_tombstone(&self) -> Option<u64> {

@@ -6,6 +6,7 @@ mod queries;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use model::{AclLink, AclPolicy, AclToken, Blob, KvHistoryLimits, KvVerb, Timestamp, Token};
 use rand::rngs::SmallRng;
@@ -191,24 +192,43 @@ fn removed_tombstones_only_count_for_the_visible_keys_of_their_prefixes() {
 }
 
 #[test]
-fn a_watcher_of_keys_keeps_the_index_of_a_server_that_has_restarted() {
-    let [mut restarted, other] = [(); 2].map(|()| {
-        let mut server = Server::new("");
-        for key in ["a/1", "b/1", "b/2"] {
-            server.fixture.put(key, "");
-        }
-        delete_and_reap(&mut server, "b/1");
-        server
-    });
-    Change::Restart.apply(&mut restarted);
-    assert_eq!(index(&restarted, &list("b/")), index(&other, &list("b/")));
-    let options = waiting(index(&restarted, &list("a/")), Form::Json);
-    assert!(options.min_index > index(&other, &list("a/")));
-    let (fixture, token) = (&other.fixture, Token::new(SECRET));
-    let requester = requester(&other, &token);
-    let expired =
-        read(&fixture.reader, &fixture.shared, requester, &options, list("a/"), 0, at_once);
-    assert_eq!(block_on(expired).expect("permitted").index, options.min_index);
+fn a_restart_changes_no_index_of_a_prefix() {
+    let mut server = Server::new("");
+    server.fixture.apply(&Command::Checkpoint(Level::SUPPORTED).encode());
+    for key in ["a/1", "b/1", "b/2"] {
+        server.fixture.put(key, "");
+    }
+    delete_and_reap(&mut server, "b/1");
+    let indexes = |server: &Server| ["a/", "b/"].map(|prefix| index(server, &list(prefix)));
+    let before = indexes(&server);
+    Change::Restart.apply(&mut server);
+    assert_eq!(indexes(&server), before);
+}
+
+#[test]
+fn a_watcher_with_the_index_of_lost_servers_does_not_sleep_through_a_restore() {
+    let mut server = Server::new("");
+    server.fixture.put("a", "");
+    let lost = waiting(1_000_000, Form::Json);
+    let wait = |server: &Server, options: &ReadOptions| {
+        let (fixture, token, mut time) = (&server.fixture, Token::new(SECRET), Duration::ZERO);
+        let requester = requester(server, &token);
+        let sleep = |wait| {
+            time = wait;
+            at_once(wait)
+        };
+        block_on(read(&fixture.reader, &fixture.shared, requester, options, get("a"), 0, sleep))
+            .expect("permitted");
+        time
+    };
+    assert_eq!(wait(&server, &lost), server::limits::WAIT_DEFAULT);
+    let mut early = server.start(&get("a"), lost.clone());
+    assert!(early.poll().is_none());
+    Change::Restore.apply(&mut server);
+    assert!(early.poll().is_some());
+    assert_eq!(wait(&server, &lost), server::limits::FOREIGN_INDEX_WAIT);
+    let current = waiting(index(&server, &get("a")), Form::Json);
+    assert_eq!(wait(&server, &current), server::limits::WAIT_DEFAULT);
 }
 
 #[test]
