@@ -201,7 +201,7 @@ impl Job {
     async fn hold(
         &self,
         contender: &Contender,
-        fencing_token: u64,
+        fencing_token: Option<u64>,
         signals: &mut Signals,
     ) -> Outcome {
         self.print_verbose("Starting handler");
@@ -276,9 +276,13 @@ impl Job {
         }
     }
 
-    fn prepare(&self, program: &mut Program, fencing_token: u64) {
+    fn prepare(&self, program: &mut Program, fencing_token: Option<u64>) {
         program.env("CONSUL_LOCK_HELD", "true");
-        program.env("CONSUL_LOCK_FENCING_TOKEN", fencing_token.to_string());
+        match fencing_token {
+            Some(token) => program.env("CONSUL_LOCK_FENCING_TOKEN", token.to_string()),
+            // An inherited one belongs to another lock.
+            None => program.env_remove("CONSUL_LOCK_FENCING_TOKEN"),
+        };
         if !self.passes_stdin {
             program.stdin(Stdio::null());
         }

@@ -279,7 +279,7 @@ impl Worker {
 
     /// Writes the time of a stored snapshot to the key from which the servers report its age.
     async fn record(&self, time: Timestamp) -> Result<()> {
-        let key = Key::from(self.record_key().as_str());
+        let key = Key::from(self.record_key().trim_start_matches('/'));
         let interval = self.plan.next_in.unwrap_or(backup::INTERVAL_DEFAULT);
         let value = serde_json::to_vec(&LastBackup { time, interval })?;
         let datacenter = self.options.datacenter.clone();

@@ -157,19 +157,16 @@ impl Client {
         Ok(found.first(identity))
     }
 
-    /// Like [`Self::kv_get`], with the fencing token of the lock. Consul has none, so the
-    /// `ModifyIndex` takes its place.
+    /// Like [`Self::kv_get`], with the fencing token of the lock. An agent of Consul sends none. The
+    /// `ModifyIndex` is no substitute, because the tokens of other holders can be far higher.
     pub(crate) async fn kv_get_lock(
         &self,
         key: &Key,
         options: &QueryOptions,
-    ) -> Result<QueryResponse<Option<(KvEntry, u64)>>, Error> {
+    ) -> Result<QueryResponse<Option<(KvEntry, Option<u64>)>>, Error> {
         let (found, reply) = self.kv_page::<KvEntry>(target(key), options).await?;
         let token = reply.header("x-concord-fencing-token").parse().ok();
-        Ok(found.first(|entry| {
-            let token = token.unwrap_or(entry.modify_index);
-            (entry, token)
-        }))
+        Ok(found.first(|entry| (entry, token)))
     }
 
     /// Returns an entry as of an index, or `None` if it did not exist. Not in Consul.

@@ -157,7 +157,7 @@ impl Contender {
 
     fn lock_key(&self) -> Key {
         let suffix = if self.is_semaphore() { "/.lock" } else { "" };
-        Key::from(format!("{}{suffix}", self.options.path).as_str())
+        self.key(suffix)
     }
 
     fn own_key(&self) -> Key {
@@ -165,7 +165,12 @@ impl Contender {
     }
 
     fn key_of(&self, session: &str) -> Key {
-        Key::from(format!("{}/{session}", self.options.path).as_str())
+        self.key(&format!("/{session}"))
+    }
+
+    /// Drops a leading slash as Consul does, so that its contenders use the same keys.
+    fn key(&self, suffix: &str) -> Key {
+        Key::from(format!("{}{suffix}", self.options.path).trim_start_matches('/'))
     }
 
     fn is_semaphore(&self) -> bool {
@@ -188,9 +193,9 @@ impl Contender {
     }
 
     /// Waits until the lock is acquired, and returns a fencing token, which is higher than the
-    /// tokens of all earlier holders. After dropping the future, call [`Self::release`], because
-    /// the lock may have been acquired.
-    pub async fn acquire(&self) -> Result<u64, LockError> {
+    /// tokens of all earlier holders; `None` from an agent of Consul. After dropping the future,
+    /// call [`Self::release`], because the lock may have been acquired.
+    pub async fn acquire(&self) -> Result<Option<u64>, LockError> {
         tokio::select! {
             held = async { if self.is_semaphore() { self.acquire_slot().await } else { self.acquire_lock().await } } => held,
             () = self.renew() => Err(LockError::SessionLost),
@@ -232,7 +237,7 @@ impl Contender {
         }
     }
 
-    async fn acquire_lock(&self) -> Result<u64, LockError> {
+    async fn acquire_lock(&self) -> Result<Option<u64>, LockError> {
         let key = self.lock_key();
         let mut index = 0;
         loop {
@@ -259,7 +264,7 @@ impl Contender {
         }
     }
 
-    async fn acquire_slot(&self) -> Result<u64, LockError> {
+    async fn acquire_slot(&self) -> Result<Option<u64>, LockError> {
         self.contenders(0, false).await?;
         self.lock_own_key().await?;
         let mut index = 0;
@@ -317,7 +322,7 @@ impl Contender {
 
     /// Reads the keys of the semaphore.
     async fn contenders(&self, index: u64, consistent: bool) -> Result<Semaphore, LockError> {
-        let prefix = Key::from(format!("{}/", self.options.path).as_str());
+        let prefix = self.key("/");
         let seen = self.client.kv_list(&prefix, &self.read_options(index, consistent)).await?;
         let lock_key = self.lock_key();
         let lock = seen.rows.iter().find(|entry| entry.key == lock_key);
