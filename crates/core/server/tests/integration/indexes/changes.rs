@@ -30,8 +30,8 @@ const RULES: [&str; 6] = [
 /// Change of a server.
 #[derive(Debug)]
 pub enum Change {
-    Write(Write),
-    Command(Command),
+    Write(Box<Write>),
+    Command(Box<Command>),
     /// The server loads its own snapshot.
     Restart,
     Restore,
@@ -73,20 +73,25 @@ impl Changes {
     pub fn next(&mut self, server: &Server) -> Change {
         let view = server.fixture.reader.view();
         match self.number(100) {
-            0..26 => Change::Write(self.of_catalog()),
-            26..44 => Change::Write(self.of_keys()),
-            44..48 => Change::Command(Command::ReapTombstones { index: view.tombstones_index() }),
-            48..68 => Change::Write(self.of_entries()),
-            68..76 => Change::Write(self.of_others()),
-            76..79 => Change::Command(self.of_leader()),
-            79..92 => Change::Command(Command::Acl(self.of_acls())),
-            92..97 => Change::Command(self.of_peers(&view)),
+            0..26 => Change::Write(Box::new(self.of_catalog())),
+            26..44 => Change::Write(Box::new(self.of_keys())),
+            44..48 => Change::Command(Box::new(Command::ReapTombstones {
+                index: view.tombstones_index(),
+            })),
+            48..68 => Change::Write(Box::new(self.of_entries())),
+            68..76 => Change::Write(Box::new(self.of_others())),
+            76..79 => Change::Command(Box::new(self.of_leader())),
+            79..92 => Change::Command(Box::new(Command::Acl(self.of_acls()))),
+            92..97 => Change::Command(Box::new(self.of_peers(&view))),
             97 => {
                 let cluster_id = format!("{}{}", self.number(10), &ID[1..]);
                 let config = json!({"Provider": "consul", "Config": {"Name": cluster_id}});
                 let ca = MeshCa { cluster_id, config, ..MeshCa::default() };
                 let expected_index = view.mesh_ca().map_or(0, |it| it.modify_index);
-                Change::Command(Command::PutMeshCa(state::PutMeshCa { ca, expected_index }))
+                Change::Command(Box::new(Command::PutMeshCa(state::PutMeshCa {
+                    ca,
+                    expected_index,
+                })))
             }
             98 => Change::Restart,
             _ => Change::Restore,
