@@ -42,10 +42,28 @@ pub(crate) async fn resolve(
     }
     // The prefix `/` means all keys.
     let is_root = argument == "/" && scope != Scope::Key;
-    if is_root || !exists(client, parsed, argument, scope).await? {
+    if is_root {
         return Ok(Key::from(plain));
     }
-    if exists(client, parsed, plain, scope).await? {
+    match exists(client, parsed, argument, scope).await {
+        // An agent of Consul redirects to the name without the slash. It can still list `/`.
+        Err(error) if matches!(error.status(), Some(301 | 307 | 308)) => {
+            let top = client.kv_scan_keys(&Key::default(), "/", &query_options(parsed)).await;
+            let has_slash = visible(top.map(|it| it.rows.iter().any(|key| key.starts_with('/'))));
+            if has_slash.context(super::QUERY_FAILED)? {
+                let [argument, plain] = [argument, plain].map(printable::line);
+                bail!(
+                    "Error! Some keys start with a slash, and this agent cannot reach them. Use an \
+                     agent of Concord for \"{argument}\", or remove the slash for \"{plain}\"."
+                );
+            }
+            return Ok(Key::from(plain));
+        }
+        Err(error) => return Err(error).context(super::QUERY_FAILED),
+        Ok(false) => return Ok(Key::from(plain)),
+        Ok(true) => {}
+    }
+    if exists(client, parsed, plain, scope).await.context(super::QUERY_FAILED)? {
         let [argument, plain] = [argument, plain].map(printable::line);
         bail!(
             "Error! Both \"{argument}\" and \"{plain}\" match keys. Pass -literal for \
@@ -56,7 +74,12 @@ pub(crate) async fn resolve(
 }
 
 /// Returns whether the token can see a key that a name stands for.
-async fn exists(client: &Client, parsed: &Parsed, name: &str, scope: Scope) -> Result<bool> {
+async fn exists(
+    client: &Client,
+    parsed: &Parsed,
+    name: &str,
+    scope: Scope,
+) -> Result<bool, client::Error> {
     let options = query_options(parsed);
     if scope != Scope::Prefix && !name.is_empty() {
         let entry = client.kv_get(&Key::from(name), &options).await;
@@ -73,11 +96,8 @@ async fn exists(client: &Client, parsed: &Parsed, name: &str, scope: Scope) -> R
     visible(keys.map(|it| !it.rows.is_empty()))
 }
 
-/// Counts a key as missing if the token may not read it, or if an agent of Consul redirects to
-/// another key. The command itself could not reach it either.
-fn visible(found: Result<bool, client::Error>) -> Result<bool> {
-    match found {
-        Err(error) if matches!(error.status(), Some(301 | 307 | 308 | 403)) => Ok(false),
-        found => found.context(super::QUERY_FAILED),
-    }
+/// Counts a key as missing if the token may not read it. The command itself could not reach it
+/// either.
+fn visible(found: Result<bool, client::Error>) -> Result<bool, client::Error> {
+    found.or_else(|error| if error.status() == Some(403) { Ok(false) } else { Err(error) })
 }

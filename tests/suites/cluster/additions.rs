@@ -162,7 +162,7 @@ fn the_client_knows_the_fields_that_consul_lacks() {
 }
 
 /// Runs one of our commands with any agent.
-fn run(agent: &Agent, line: &str) -> Output {
+pub(crate) fn run(agent: &Agent, line: &str) -> Output {
     Command::new(Program::ours().path())
         .args(line.split(' '))
         .env("CONSUL_HTTP_ADDR", agent.address().port(8500).to_string())

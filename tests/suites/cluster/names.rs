@@ -139,3 +139,17 @@ fn a_key_with_a_slash_is_never_taken_for_the_key_without_it() {
     run(&agent, "kv delete -literal -recurse /");
     assert_eq!(keys(&agent), json!(["a", "a/b"]));
 }
+
+#[test]
+#[ignore = "needs Consul in CONCORD_ORACLE"]
+fn an_agent_of_consul_never_deletes_the_key_without_the_slash_instead() {
+    let agent = Agent::server(&Program::required_oracle(), &["-node=n1"]);
+    agent.wait_until_registered("n1");
+    let delete = || crate::additions::run(&agent, "kv delete /a");
+    set_keys(&agent, &["a", "b"]);
+    assert!(delete().status.success());
+    set_keys(&agent, &["/a", "a"]);
+    let refused = delete();
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("start with a slash"), "{refused:?}");
+    assert_eq!(keys(&agent), json!(["/a", "a", "b"]));
+}
