@@ -71,7 +71,7 @@ async fn a_key_is_read() {
     let row = found.rows.unwrap();
     assert_eq!((row.flags, &row.value.0[..], row.session.as_str()), (3, &b"x"[..], "s"));
     let request = seen.lock().unwrap()[0].to_ascii_lowercase();
-    assert!(request.starts_with("get /v1/kv/a%20b http/1.1\r\n"), "{request}");
+    assert!(request.starts_with("get /v1/kv/%2fa%20b http/1.1\r\n"), "{request}");
     assert!(request.contains("x-consul-token: secret\r\n"), "{request}");
 }
 
