@@ -30,6 +30,9 @@ const UNUSED_FIELDS: [(&str, &[&str]); 6] = [
 /// Concord must have each field of Consul that has an effect there, or it would drop that field.
 const OPEN_OBJECTS: [&str; 4] = ["CheckDefinition", "ConnectSettings", "ConnectSpec", "PeerMeta"];
 
+/// Fields that only Concord has, in objects like the open ones. A client that sends one relies on it.
+const OWN_FIELDS: [&str; 1] = ["TagWhilePassing"];
+
 /// Structs in which a missing field deletes more. An unknown field is an error here even if it is
 /// empty, as `{"Node": "a", "ServiceName": "$UNSET"}` would deregister the node.
 const WITHOUT_EMPTY_FIELDS: [&str; 2] = ["Deregistration", "KvOperation"];
@@ -121,7 +124,8 @@ fn is_unused(field: &Decoder<'_>) -> bool {
 }
 
 fn refuse_near_miss(field: &Decoder<'_>) -> Result<(), DecodeError> {
-    let is_foreign = !field.is_repeated() && field.meant().is_none();
+    let is_own = OWN_FIELDS.iter().any(|name| same_name(name, field.name()));
+    let is_foreign = !is_own && !field.is_repeated() && field.meant().is_none();
     if is_tenancy(field)? || is_foreign || field.states_nothing() {
         Ok(())
     } else {
