@@ -41,6 +41,10 @@ fn status(mesh: &Mesh, path: &str, headers: &[(&str, &str)]) -> u16 {
 #[test]
 fn long_names_and_many_sources_are_enforced() {
     let mesh = Mesh::start();
+    // A name with a slash would otherwise be refused as one with a namespace.
+    let unusual =
+        json!({"Node": "other", "Address": "127.0.0.1", "Service": {"Service": "größe/1"}});
+    mesh.agent.put("/v1/catalog/register", &unusual.to_string());
     let names = ["inventory-sync-service", "a.b+(c", "größe/1", "eb", "web2", &"long-".repeat(50)]
         .map(str::to_owned);
     let names =
