@@ -130,6 +130,9 @@ fn cases(server: &Agent) -> Vec<Case> {
     );
     let removal =
         (("PUT", "/v1/catalog/deregister", "", both.clone()), ("Catalog.Deregister", both), None);
+    let node = json!({"Node": "x"});
+    let of_node =
+        (("PUT", "/v1/catalog/deregister", "", node.clone()), ("Catalog.Deregister", node), None);
     let table = [
         ("login", &login, &anonymous, 200),
         ("logout", &logout, &of_login, 200),
@@ -139,7 +142,7 @@ fn cases(server: &Agent) -> Vec<Case> {
         ("proxies of a peer without service:read", &imported, &powerless, 403),
         ("proxies with an unknown token", &proxies, &unknown, 403),
         ("deregistration of an instance and a check", &removal, &root, 200),
-        ("deregistration without service:write", &removal, &powerless, 403),
+        ("deregistration without node:write", &of_node, &powerless, 403),
     ];
     Vec::from_iter(table.map(|(name, request, identity, status)| {
         let ((http, consul, grpc), [token, accessor]) = (request.clone(), identity.clone());
