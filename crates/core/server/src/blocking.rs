@@ -123,8 +123,13 @@ where
         if read.held.and_then(|it| it.permissions).is_some_and(|it| it != caller.policies_hash()) {
             return read.answer(&view);
         }
-        if read.index(&view, &caller) > min_index {
+        let index = read.index(&view, &caller);
+        if index > min_index {
             return read.answer_as(&view, &caller);
+        }
+        // The index of a result that never had data does not show that it is now refused.
+        if index <= 1 && caller.permissions_index() > min_index {
+            read.answer_as(&view, &caller)?;
         }
         let listing = read.listing(&caller);
         let feed = listing.and_then(|(key, listing)| shared.feeds.hold(&view, &key, &listing));

@@ -90,7 +90,8 @@ pub(crate) fn index_of(view: &View, caller: &Caller, source: Source<'_>) -> u64 
 /// Returns the index of a result for a caller, given the index of its data. Other permissions can
 /// change a result as much as other data, so it is at least the index of the permissions.
 pub(crate) fn with_permissions(index: u64, caller: &Caller, query: &Query) -> u64 {
-    let permissions = caller.permissions_index();
+    // No permission changes a result that never had data. As in Consul, `?index=1` waits for some.
+    let permissions = if index > 1 { caller.permissions_index() } else { 0 };
     if permissions > index && follows_permissions(caller, query) { permissions } else { index }
 }
 
