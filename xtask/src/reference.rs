@@ -14,12 +14,15 @@ pub const VARIABLE: &str = "CONCORD_ORACLE";
 const TESTS: [&str; 4] = ["recorded::", "migration", "_interop::", "metrics::"];
 /// Test that also needs Consul Dataplane.
 const WITH_DATAPLANE: &str = "::dataplanes_move_to_the_new_servers_";
+/// Test of `cluster` that needs the settings and the health stream of a newer client agent.
+const OF_CLUSTER: &str = "::a_watcher_on_a_client_agent_of_consul_";
 /// Tests that fail with Consul 1.8.7, so that only this command runs them.
-pub const OWN_TESTS: [&str; 4] = [
+pub const OWN_TESTS: [&str; 5] = [
     "mesh_migration::",
     "::consul_answers_as_recorded",
     "::the_servers_move_first_",
     WITH_DATAPLANE,
+    OF_CLUSTER,
 ];
 
 /// Returns the Consul binary that the user has named, if any.
@@ -41,6 +44,8 @@ pub fn run_command() -> Result<()> {
     stage::run_alone("reference", |log| {
         let envoy = mesh::envoy(log).context("fetching Envoy")?;
         let vault = conda::program("vault", crate::programs::VAULT)?;
+        let mut command = runner::tests("cluster", 1)?;
+        log.run(command.env(VARIABLE, &consul).args(["--ignored", OF_CLUSTER]))?;
         let mut command = runner::tests("conformance", 4)?;
         command.env(VARIABLE, &consul).env("CONCORD_ENVOY", envoy).env("CONCORD_VAULT", vault);
         runner::select(command.arg("--include-ignored"), &TESTS);

@@ -151,5 +151,5 @@ fn an_agent_of_consul_never_deletes_the_key_without_the_slash_instead() {
     set_keys(&agent, &["/a", "a"]);
     let refused = delete();
     assert!(String::from_utf8_lossy(&refused.stderr).contains("start with a slash"), "{refused:?}");
-    assert_eq!(keys(&agent), json!(["/a", "a", "b"]));
+    assert_eq!(keys(&agent), json!(["/a", "a"]));
 }

@@ -77,10 +77,10 @@ fn a_watcher_gets_the_result_of_permissions_that_changed_between_its_requests() 
 }
 
 #[test]
-#[ignore = "needs Consul in CONCORD_ORACLE"]
+#[ignore = "needs Consul 1.16; see `cargo xtask reference`"]
 fn a_watcher_on_a_client_agent_of_consul_follows_its_permissions() {
     let datacenter = Datacenter::start_with(1, 3, &["-hcl=consul_clients { enabled = true }"]);
-    let client = datacenter.client_with(&Program::required_oracle(), "c1", "ports { grpc = -1 }");
+    let client = datacenter.client_with(&Program::reference(), "c1", "ports { grpc = -1 }");
     follow_permissions(&datacenter, &[&client]);
 }
 
