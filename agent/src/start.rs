@@ -217,6 +217,7 @@ pub(crate) async fn start(
     tasks.spawn(serve_consul_clients(&config, &state, server.as_ref(), &tls, of_consul));
     tasks.spawn(tls.clone().follow_files(rpc::tls::POLL_INTERVAL));
     let watches = WatchRunner::run(&config)?;
+    watches.report_tokens(&tasks, &lan, &backend, &local);
     let joined = join_others(&config, &tasks, &lan, wan.as_ref(), &local);
     Ok(RunningAgent {
         reload_report: announce_reloads(&tasks, &lan),
@@ -432,7 +433,7 @@ fn remember_servers(tasks: &Tasks, directory: &Directory) {
 
 /// Runner for the watches of the configuration.
 pub struct WatchRunner {
-    watches: Watches,
+    watches: Arc<Watches>,
     /// Configuration at the start, which has the addresses that the agent listens on.
     initial: Arc<Config>,
 }
@@ -441,9 +442,25 @@ impl WatchRunner {
     /// Starts the watches of a configuration.
     fn run(config: &Arc<Config>) -> Result<Self> {
         let watches = Watches::new(Arc::new(CheckTls::new(TlsSettings::default())));
-        let runner = Self { watches, initial: Arc::clone(config) };
+        let runner = Self { watches: Arc::new(watches), initial: Arc::clone(config) };
         runner.replace(runner.prepare(config)?);
         Ok(runner)
+    }
+
+    /// Reports the tokens of the agent to the leader, together with those of the watches.
+    fn report_tokens(&self, tasks: &Tasks, lan: &Pool, backend: &Backend, local: &Arc<LocalAgent>) {
+        if self.initial.acl.enabled {
+            let (local, watches, pool) =
+                (local.clone(), Arc::downgrade(&self.watches), lan.clone());
+            let size = Box::new(move || pool.member_count());
+            tasks.spawn(local::token_report::run(
+                local,
+                watches,
+                backend.clone(),
+                lan.events(),
+                size,
+            ));
+        }
     }
 
     /// Checks the watches of a configuration. They send their requests to this agent over HTTP.

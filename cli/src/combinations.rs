@@ -66,6 +66,7 @@ const REFUSED: &[Row] = &[
     ("snapshot inspect", "kvdetails", Excludes("drill")),
     ("snapshot inspect, snapshot restore", BUCKET_FLAGS, Needs("aws-s3-bucket")),
     ("snapshot restore", "backup", Excludes("no-backup")),
+    ("snapshot restore", "revive", Excludes("revive-only")),
     ("tls ca create", "additional-name-constraint", Needs("name-constraint")),
 ];
 

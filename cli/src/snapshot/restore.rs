@@ -9,13 +9,16 @@ use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
 use client::{Client, QueryOptions, os_error_text};
 use model::printable;
-use model::restore::{AgentTokens, ReportedObject, RestoreOptions, RestoreReport};
+use model::restore::{
+    AgentTokens, ReportedObject, RestoreOptions, RestoreReport, RestoreSelection,
+};
 
 use super::inspect::read;
 use super::progress::Progress;
 use super::save::save;
 use super::settings::{
-    BACKUP, FORCE, KEEP_AGENT_TOKENS, NO_BACKUP, REFUSE_ACLS, RESTORE_FLAGS, REVIVE, source,
+    BACKUP, DRY_RUN, FORCE, KEEP_AGENT_TOKENS, NO_BACKUP, REFUSE_ACLS, RESTORE_FLAGS, REVIVE,
+    REVIVE_ONLY, source,
 };
 use crate::command::{Command, DATACENTER, Outcome, Report, Run, SharedFlags, error_text};
 use crate::connect::with_agent;
@@ -50,6 +53,8 @@ fn run(parsed: &Parsed) -> Outcome {
         (true, true) => bail!("Pass either -keep-agent-tokens or -force"),
     };
     let options = RestoreOptions { revives: parsed.is_set(REVIVE), agent_tokens };
+    let revived = parsed.values(REVIVE_ONLY).map(str::to_owned).collect();
+    let selection = RestoreSelection { revived, is_dry_run: parsed.is_set(DRY_RUN) };
     let source = source(parsed, |name| std::env::var(name).ok())?;
     with_agent(parsed, async |client| {
         let path = Path::new(name);
@@ -65,11 +70,11 @@ fn run(parsed: &Parsed) -> Outcome {
         let datacenter = parsed.value(DATACENTER).unwrap_or_default();
         let archive = futures::stream::iter(pieces(file));
         let mut backup = None;
-        if !parsed.is_set(NO_BACKUP) {
+        if !parsed.is_set(NO_BACKUP) && !selection.is_dry_run {
             let file = backup.insert(backup_path(parsed, source.is_none().then_some(path))?);
             back_up(&client, datacenter, file).await?;
         }
-        let restored = client.snapshot_restore(datacenter, options, archive).await;
+        let restored = client.snapshot_restore(datacenter, options, &selection, archive).await;
         if let Some(file) = backup.filter(|_| restored.as_ref().is_err_and(is_refusal)) {
             remove_backup(&file);
         }
@@ -126,23 +131,42 @@ fn describe(report: &RestoreReport) -> String {
         };
         table(&["Kind", "ID", "Name"], &Vec::from_iter(objects.iter().map(row)))
     };
-    let mut parts = vec!["Restored snapshot".to_owned()];
+    let mut parts = vec![if report.dry_run {
+        "Dry run: nothing was changed. The restore would have this result.".to_owned()
+    } else {
+        "Restored snapshot".to_owned()
+    }];
+    if !report.revived_objects.is_empty() {
+        let list = list(&report.revived_objects);
+        parts.push(format!("These objects are as in the snapshot again:\n{list}"));
+    }
     if report.revoked_count > 0 {
-        let result = if report.revived {
-            "is valid again"
+        let (result, hint) = if report.revived {
+            ("is valid again", "")
         } else {
-            "stays revoked or restricted; -revive brings it back"
+            (
+                "stays revoked or restricted",
+                "\n-revive-only=KIND/ID brings back one of these objects, and -revive all of them.",
+            )
         };
-        let (count, list) = (report.revoked_count, list(&report.revoked));
+        let (count, list) =
+            (report.revoked_count, list(&Vec::from_iter(report.all_revoked().cloned())));
         parts.push(format!(
             "Access that was revoked after the snapshot ({count}) {result}:\n{list}\n\n\
-             Other changes after the snapshot were undone."
+             Other changes after the snapshot are undone.{hint}"
         ));
     }
     if !report.kept.is_empty() {
         parts.push(format!(
             "Kept these tokens, with their roles and policies:\n{}",
             list(&report.kept)
+        ));
+    }
+    if !report.unreported.is_empty() && !report.kept.is_empty() {
+        parts.push(format!(
+            "The list has each newer token that an agent could use, because these have not reported \
+             their tokens: {}",
+            printable::line(&report.unreported.join(", "))
         ));
     }
     if report.standby {

@@ -145,10 +145,20 @@ pub const REVIVE: Flag = Flag::new(
     ValueKind::Bool,
     "Bring back the tokens, intentions and other access that was revoked after the snapshot.",
 );
+pub const REVIVE_ONLY: Flag = Flag::new(
+    "revive-only",
+    ValueKind::Text("KIND/ID"),
+    "Bring back only this object among those that -dry-run lists. Can be repeated.",
+);
+pub const DRY_RUN: Flag = Flag::new(
+    "dry-run",
+    ValueKind::Bool,
+    "List the objects and tokens that the restore would keep, and change nothing.",
+);
 pub const KEEP_AGENT_TOKENS: Flag = Flag::new(
     "keep-agent-tokens",
     ValueKind::Bool,
-    "Keep the tokens of running agents that the restore would lock out, with their roles and policies.",
+    "Keep the tokens of agents and of their services, checks and watches, with their roles and policies.",
 );
 pub const FORCE: Flag =
     Flag::new("force", ValueKind::Bool, "Restore even if that locks out running agents.");
@@ -168,12 +178,14 @@ pub const RESTORE_FLAGS: &[Flag] = &[
     STYLE,
     SECRET_KEY,
     BACKUP,
+    DRY_RUN,
     FORCE,
     KEEP_AGENT_TOKENS,
     SCRATCH,
     NO_BACKUP,
     REFUSE_ACLS,
     REVIVE,
+    REVIVE_ONLY,
 ];
 
 /// Settings of the command.

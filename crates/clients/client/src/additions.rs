@@ -84,7 +84,7 @@ const PARAMETERS: &[(&[Method], &str, &[&str])] = &[
     (&[Get], "/v1/health/service/", &["stream"]),
     (&[Get], "/v1/kv/", &["at-index", "at-time", "depth", "history", "stream"]),
     (&[Put], "/v1/kv/", &["copy-from", "move-from", "overwrite", "ttl"]),
-    (&[Put], "/v1/snapshot", &["force", "keep-agent-tokens", "revive"]),
+    (&[Put], "/v1/snapshot", &["dry-run", "force", "keep-agent-tokens", "revive", "revive-only"]),
 ];
 
 /// Additions that any agent gets, because their callers get by with the response of Consul: an

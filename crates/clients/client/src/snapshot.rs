@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::Stream;
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Frame;
-use model::restore::{AgentTokens, RestoreOptions, RestoreReport};
+use model::restore::{AgentTokens, RestoreOptions, RestoreReport, RestoreSelection};
 
 use crate::error::Error;
 use crate::progress::{self, stall_timeout};
@@ -61,16 +61,20 @@ impl Client {
         &self,
         datacenter: &str,
         options: RestoreOptions,
+        selection: &RestoreSelection,
         archive: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
     ) -> Result<RestoreReport, Error> {
         let flags = [
             ("revive", options.revives),
             ("keep-agent-tokens", options.agent_tokens == AgentTokens::Keep),
             ("force", options.agent_tokens == AgentTokens::Drop),
+            ("dry-run", selection.is_dry_run),
         ];
         let flags = flags.into_iter().filter_map(|(name, is_set)| is_set.then_some(name));
         let target =
-            flags.fold(Target::new("/v1/snapshot").optional("dc", datacenter), Target::key).text();
+            flags.fold(Target::new("/v1/snapshot").optional("dc", datacenter), Target::key);
+        let target =
+            selection.revived.iter().fold(target, |all, it| all.pair("revive-only", it)).text();
         let (sent, counts) = tokio::sync::mpsc::unbounded_channel();
         let frames = futures::StreamExt::map(archive, move |bytes| {
             // Without a receiver, the request has ended.

@@ -272,7 +272,14 @@ async fn only_a_restore_that_trickles_times_out() {
             tokio::time::sleep(Duration::from_secs(60)).await;
             (minutes < 100).then(|| (Ok(vec![b'x'; bytes].into()), minutes + 1))
         });
-        match client.snapshot_restore("", model::restore::RestoreOptions::default(), archive).await
+        match client
+            .snapshot_restore(
+                "",
+                model::restore::RestoreOptions::default(),
+                &model::restore::RestoreSelection::default(),
+                archive,
+            )
+            .await
         {
             Ok(_) => assert!(is_complete),
             Err(error) => {

@@ -30,6 +30,7 @@ pub mod output;
 pub mod peering;
 pub mod replication;
 pub mod request;
+pub mod restore;
 mod result_cache;
 pub mod validity;
 pub mod verdicts;

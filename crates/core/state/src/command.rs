@@ -372,8 +372,9 @@ impl Command {
                 Level::ROUTE_EXTENSIONS
             }
             Self::KvCopy(copy) if copy.is_by_segment => Level::SEGMENT_COPIES,
+            Self::Restore(RestoreChange { step: RestoreStep::Replace(plan), .. }) => plan.level(),
             Self::Restore(RestoreChange {
-                step: RestoreStep::Replace(_) | RestoreStep::Original { .. } | RestoreStep::TakeOver,
+                step: RestoreStep::Original { .. } | RestoreStep::TakeOver,
                 ..
             }) => Level::REVOCATIONS,
             Self::Register(_)

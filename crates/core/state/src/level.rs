@@ -15,6 +15,7 @@
 //! | 15 | deleted grants are recorded and stay deleted in a restore; a restore can keep tokens, raise the index to the clock, and begin a standby |
 //! | 16 | the key history can be read by time |
 //! | 17 | a restore raises only the fencing tokens to the clock, and no longer the index; compare-and-set accepts the index of the restore for a restored key; snapshots have the removed tombstones |
+//! | 18 | deleted config entries and prepared queries are recorded; a restore can keep the current version of any object that decides about access, and revive single objects |
 //!
 //! A few commands have another effect at level 1: for example, revoked management tokens are not
 //! recorded yet. These rules must stay, because each log begins at level 1, and a replay must
@@ -59,8 +60,10 @@ impl Level {
     pub const KEY_HISTORY_TIMES: Self = Self(16);
     /// Level from which fencing tokens can be higher than indexes.
     pub const FENCING_OFFSET: Self = Self(17);
+    /// Level from which a restore keeps all edits that took access away, and revives single objects.
+    pub const RETAINED_EDITS: Self = Self(18);
     /// Highest level of this program.
-    pub const SUPPORTED: Self = Self::FENCING_OFFSET;
+    pub const SUPPORTED: Self = Self::RETAINED_EDITS;
 
     /// Returns the level of an encoded command.
     #[must_use]

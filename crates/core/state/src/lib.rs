@@ -88,7 +88,7 @@ pub use radix::Branch;
 pub use read_limits::ReadLimits;
 pub use reads::{record_reads, visited_rows};
 pub use repetition::repeats_too_much;
-pub use restore::{RestoreChange, RestorePlan, RestoreStep, StoredChunk};
+pub use restore::{RestoreChange, RestorePlan, RestoreStep, Retained, StoredChunk};
 pub use service_delta::{Positions, ServiceDelta};
 pub use shared_command::{CheckChange, CheckChanges, CheckEffect, Share};
 pub use snapshot::Snapshot;

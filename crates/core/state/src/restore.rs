@@ -10,8 +10,10 @@ use std::io::{self, Read};
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
-use model::Timestamp;
+use model::{EntryKind, Timestamp};
 use serde::{Deserialize, Serialize};
+
+use crate::level::Level;
 
 /// Step of a restore.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -74,6 +76,54 @@ pub struct RestorePlan {
     /// IDs of the policies that were narrowed after the snapshot. The state cannot parse rules.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub narrowed_policies: Vec<String>,
+    /// Further objects that stay as they are in the replaced state, or stay deleted.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub retained: Vec<Retained>,
+    /// Selectors of the single objects that get their version in the snapshot anyway.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub revived: Vec<String>,
+}
+
+impl RestorePlan {
+    /// Returns the level that a server needs to follow the plan.
+    #[must_use]
+    pub fn level(&self) -> Level {
+        if self.retained.is_empty() && self.revived.is_empty() {
+            Level::REVOCATIONS
+        } else {
+            Level::RETAINED_EDITS
+        }
+    }
+}
+
+/// Object in [`RestorePlan::retained`].
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Retained {
+    /// Token with this accessor ID in the snapshot. Its current version has the same secret.
+    Token(String),
+    /// Role with this ID.
+    Role(String),
+    /// Auth method with this name.
+    AuthMethod(String),
+    /// Binding rule with this ID.
+    BindingRule(String),
+    /// Single intention.
+    Intention {
+        /// Name of its entry.
+        destination: String,
+        /// Name, peer and sameness group of its source.
+        source: [String; 3],
+    },
+    /// `JWT` of the `service-intentions` entry with this name, without its intentions.
+    IntentionsJwt(String),
+    /// Whole config entry.
+    Entry(EntryKind, String),
+    /// Prepared query with this ID.
+    Query(String),
+    /// Peering with this name in the snapshot.
+    Peering(String),
+    /// Certificate authority of the mesh.
+    Ca,
 }
 
 /// Chunks of a restore in progress.

@@ -10,7 +10,7 @@ use budget::Class;
 use budget::meter::Endpoint;
 use bytes::BytesMut;
 use model::Token;
-use model::restore::RestoreOptions;
+use model::restore::{RestoreOptions, RestoreSelection};
 use rpc::limits::{FRAME_TIMEOUT, HANDSHAKE_TIMEOUT, HEAD_BYTES};
 use rpc::wire::{Reader, Wire, Writer};
 use server::operation::{self, Transfer};
@@ -125,7 +125,8 @@ async fn restore(
         return Err(invalid("stale not allowed for restore"));
     }
     let backend = &agent.context.backend;
-    let request = operation::restore_snapshot(RestoreOptions::default());
+    let request =
+        operation::restore_snapshot(RestoreOptions::default(), RestoreSelection::default());
     let begun = backend.send(&order.datacenter, order.token.clone(), request).await?;
     let _memory =
         agent.account(&order.token).reserve(Class::Request, 2 * PIECE_BYTES).await.map_err(busy)?;

@@ -117,7 +117,7 @@ endpoints:
     If the archive is invalid, nothing changes. Access that you have revoked after the snapshot
     [stays revoked](../../operations/snapshots.md#access-after-a-restore), and a restore that would lock
     out running agents gets status 400. The response lists the differences from the snapshot, and is
-    empty if there are none.
+    empty if there are none. With `dry-run`, the response is the same and nothing changes.
 
     > [!WARNING]
     > All other writes after the snapshot are lost.

@@ -369,7 +369,7 @@ pub static ROUTES: &[Route] = routes! {
 
     "/v1/snapshot": OWN => {
         GET Servers in Cluster ["dc stale"] => snapshot::save,
-        PUT Servers in Cluster ["dc revive keep-agent-tokens force"] => snapshot::restore,
+        PUT Servers in Cluster ["dc revive revive-only* keep-agent-tokens force dry-run"] => snapshot::restore,
     }
 
     "/v1/config": DATA => { PUT Servers ["dc cas"] => mesh::config::put }

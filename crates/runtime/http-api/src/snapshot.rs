@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use futures::stream;
 use http::{HeaderValue, StatusCode};
 use model::ServerId;
-use model::restore::{AgentTokens, RestoreOptions, RestoreReport};
+use model::restore::{AgentTokens, RestoreOptions, RestoreReport, RestoreSelection};
 use server::operation::{self, Transfer};
 use server::request::RequestError;
 
@@ -55,7 +55,13 @@ pub async fn restore(call: &mut Call<'_>) -> HttpResult {
         (true, true) => return Err(Failure::bad_request("pass either keep-agent-tokens or force")),
     };
     let options = RestoreOptions { revives: call.query.has("revive"), agent_tokens };
-    let Transfer { server, transfer, .. } = call.send(operation::restore_snapshot(options)).await?;
+    let is_dry_run = call.query.has("dry-run");
+    let revived = Vec::from_iter(call.query.all("revive-only").map(str::to_owned));
+    if options.revives && !revived.is_empty() {
+        return Err(Failure::bad_request("pass either revive or revive-only"));
+    }
+    let begin = operation::restore_snapshot(options, RestoreSelection { revived, is_dry_run });
+    let Transfer { server, transfer, .. } = call.send(begin).await?;
     let backend = call.state.backend.clone();
     let token = call.token();
     let remote_target = remote_target(call, &server);
@@ -81,6 +87,7 @@ pub async fn restore(call: &mut Call<'_>) -> HttpResult {
     // The restore has succeeded, even if an older or another leader has no report.
     match call.send(operation::restore_report(transfer)).await {
         Ok(Some(report)) if *report != RestoreReport::default() => Reply::json_of(&report),
+        _ if is_dry_run => Err(Failure::internal("the result of the dry run was lost; repeat it")),
         _ => Ok(Reply::empty(StatusCode::OK)),
     }
 }

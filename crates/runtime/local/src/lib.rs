@@ -41,6 +41,7 @@ mod sync_failures;
 #[cfg(test)]
 mod sync_tests;
 mod tag_checks;
+pub mod token_report;
 pub mod watch;
 
 pub use agent::{LocalAgent, LocalSettings, ServerCall};

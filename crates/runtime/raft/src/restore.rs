@@ -49,8 +49,9 @@ impl RaftNode {
     }
 
     /// Replaces the state of all servers. `size` is the approximate size of the state, in bytes.
-    /// `thread` is the one that has read it, if any. Without a `plan`, the restore needs no feature
-    /// level, and brings back revoked access.
+    /// `thread` is the one that has read it, if any. `plan` is awaited when all chunks are in the
+    /// log, so that it covers the writes in the meantime. Without a plan, the restore needs no
+    /// feature level, and brings back revoked access.
     ///
     /// # Errors
     /// Returns the cause of the failure. The state has not changed, unless the message says that
@@ -59,7 +60,7 @@ impl RaftNode {
         &self,
         state: state::Snapshot,
         size: u64,
-        plan: Option<RestorePlan>,
+        plan: impl Future<Output = Result<Option<RestorePlan>, RequestError>>,
         thread: Weak<RestoreThread>,
     ) -> Result<(), RequestError> {
         let Ok(_only) = self.restoring.try_lock() else {
@@ -71,8 +72,7 @@ impl RaftNode {
         self.require_level(state.level()).await.map_err(unchanged)?;
         let id = u64::try_from(since_epoch().as_nanos()).unwrap_or(u64::MAX);
         self.staging.finish_on(thread);
-        let done =
-            self.bring_in(id, state, plan.map_or(RestoreStep::Finish, RestoreStep::Replace)).await;
+        let done = self.bring_in(id, state, plan).await;
         if done.is_err() {
             // If this fails too, the next leader aborts the restore.
             let _ = self.take_step(id, RestoreStep::Abort).await;
@@ -113,7 +113,7 @@ impl RaftNode {
         &self,
         id: u64,
         state: state::Snapshot,
-        last: RestoreStep,
+        plan: impl Future<Output = Result<Option<RestorePlan>, RequestError>>,
     ) -> Result<(), RequestError> {
         self.take_step(id, RestoreStep::Begin).await?;
         let (sender, mut chunks) = mpsc::channel(CHUNKS_WAITING);
@@ -137,7 +137,7 @@ impl RaftNode {
         written
             .and_then(|written| written)
             .map_err(|error| RequestError::failed(error.to_string()))?;
-        self.take_step(id, last).await
+        self.take_step(id, plan.await?.map_or(RestoreStep::Finish, RestoreStep::Replace)).await
     }
 
     async fn take_step(&self, id: u64, step: RestoreStep) -> Result<(), RequestError> {

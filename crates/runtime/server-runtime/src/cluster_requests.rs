@@ -231,9 +231,10 @@ impl Server {
             }
             Cluster::RestoreSnapshot => {
                 self.raft.ready_to_read(Consistency::Default).await?;
-                self.begin_restore(token, RestoreOptions::default()).map_err(ProposeError::Failed)
+                let planner = self.planner(token.clone(), RestoreOptions::default());
+                self.begin_restore(token, planner).map_err(ProposeError::Failed)
             }
-            Cluster::Restore(request) => Box::pin(self.handle_restore(token, *request)).await,
+            Cluster::Restore(request) => Box::pin(self.handle_restore(token, request)).await,
             Cluster::IsTokenDeleted => {
                 Box::pin(self.is_token_deleted(token)).await.map(Response::IsTokenDeleted)
             }

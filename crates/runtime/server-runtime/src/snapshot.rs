@@ -7,7 +7,7 @@ use std::sync::Arc;
 use archive::ArchiveError;
 use backend::transfer::{Piece, PieceReader, Pull, Push, RemoteTarget};
 use model::Token;
-use model::restore::{RestoreOptions, RestoreReport};
+use model::restore::RestoreReport;
 use raft::RestoreThread;
 use raft::leadership::Route;
 use rpc::message;
@@ -84,10 +84,9 @@ impl Server {
     pub(super) fn begin_restore(
         &self,
         token: &Token,
-        options: RestoreOptions,
+        planner: Planner,
     ) -> Result<Response, RequestError> {
         let context = self.context_of(token);
-        let planner = self.planner(token.clone(), options);
         let restores = Arc::clone(&self.restores);
         let raft = self.raft().clone();
         let size_max = raft.reader().load().replacement_size_max(self.quota());
@@ -97,7 +96,9 @@ impl Server {
             let before = raft.reader().load().data_id(&datacenter);
             let transfer = pieces.transfer;
             let report = context.scope(restore(&raft, pieces, size_max, planner)).await?;
-            log_report(&report);
+            if !report.dry_run {
+                log_report(&report);
+            }
             *restores.last.lock() = Some((transfer, report));
             if shares_services && raft.reader().load().data_id(&datacenter) != before {
                 tracing::warn!(target: "agent::server", "the snapshot comes from other servers, so the shared instances that registered there after it are unknown: restart the applications that have started since the snapshot");
@@ -161,29 +162,43 @@ pub(crate) async fn replace_state(
     let id = opened.meta.id;
     let index = opened.state.index();
     let state = opened.state.with_bootstrap(raft.reader().load().acl_bootstrap_index());
-    // Asking for the level raises it if the last server has just been upgraded.
-    let keeps_indexes = raft.supports(Level::FENCING_OFFSET).await;
-    let (plan, report) = if keeps_indexes || raft.supports(Level::REVOCATIONS).await {
-        let (live, state) = (raft.reader().view(), state.clone());
-        let savers = opened.meta.configuration.servers;
-        let planned = thread.run(move || planner.plan(&live, &state, &savers)).await;
-        let (plan, report) = planned.map_err(|error| failed(error.to_string()))??;
-        (Some(plan), report)
-    } else if !planner.accepts_revival() {
-        let text = "not all servers are upgraded, so the restore would bring back revoked access and keep no \
-                    tokens: finish the upgrade, or pass only -revive (?revive); nothing was changed";
-        return Err(failed(text.to_owned()));
-    } else {
-        (None, RestoreReport::default())
+    let planner = Arc::new(planner);
+    let savers = Arc::new(opened.meta.configuration.servers);
+    let decide = |state: state::Snapshot| {
+        let (planner, savers) = (Arc::clone(&planner), Arc::clone(&savers));
+        async move {
+            // Asking for the level raises it if the last server has just been upgraded.
+            let has_plans = raft.supports(Level::RETAINED_EDITS).await
+                || raft.supports(Level::FENCING_OFFSET).await
+                || raft.supports(Level::REVOCATIONS).await;
+            if !has_plans {
+                return planner.report_without_plan().map(|report| (None, report));
+            }
+            let live = raft.reader().view();
+            let planned = thread.run(move || planner.plan(&live, &state, &savers)).await;
+            let (plan, report) = planned.map_err(|error| failed(error.to_string()))??;
+            Ok((Some(plan), report))
+        }
     };
+    // A refusal comes before the snapshot fills the log.
+    let (_, mut report) = decide(state.clone()).await?;
+    if report.dry_run {
+        return Ok(report);
+    }
     tracing::info!(target: "agent::server", id, index, size, "restoring a snapshot");
-    raft.restore(state, size, plan, Arc::downgrade(thread)).await?;
+    let last = decide(state.clone());
+    let plan = async {
+        let plan;
+        (plan, report) = last.await?;
+        Ok(plan)
+    };
+    raft.restore(state, size, Box::pin(plan), Arc::downgrade(thread)).await?;
     tracing::info!(target: "agent::server", id, "restored a snapshot");
     Ok(report)
 }
 
 fn log_report(report: &RestoreReport) {
-    for object in report.revoked.iter().take(LOGGED_OBJECTS_MAX) {
+    for object in report.all_revoked().take(LOGGED_OBJECTS_MAX) {
         tracing::warn!(
             target: "agent::server", kind = %object.kind, id = object.id, revived = report.revived,
             total = report.revoked_count, "the snapshot has access that was revoked after it"

@@ -3,6 +3,8 @@
 mod random;
 mod reads;
 mod registration;
+mod restored_agents;
+mod restored_edits;
 mod restores;
 mod revocation;
 mod writes;

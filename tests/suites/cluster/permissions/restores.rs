@@ -8,11 +8,16 @@ use super::{Guarded, LIMIT, MANAGEMENT};
 const READ_KEYS: &str = r#"key_prefix "" { policy = "read" }"#;
 const MANAGER: &str = "global-management";
 
-fn save(agent: &Guarded) -> Vec<u8> {
+pub(super) fn save(agent: &Guarded) -> Vec<u8> {
     agent.call("GET", "snapshot", MANAGEMENT, &Value::Null).body
 }
 
-fn try_restore(agent: &Guarded, token: &str, query: &str, snapshot: &[u8]) -> http::Response {
+pub(super) fn try_restore(
+    agent: &Guarded,
+    token: &str,
+    query: &str,
+    snapshot: &[u8],
+) -> http::Response {
     let path = format!("/v1/snapshot?token={token}{query}");
     agent.0.request("PUT", &path, snapshot).expect("a response")
 }
@@ -26,19 +31,19 @@ fn restore(agent: &Guarded, query: &str, snapshot: &[u8]) -> String {
     Vec::from_iter(revoked.filter_map(|it| it["Kind"].as_str())).join(" ")
 }
 
-fn own(agent: &Guarded, secret: &str) -> http::Response {
+pub(super) fn own(agent: &Guarded, secret: &str) -> http::Response {
     agent.call("GET", "acl/token/self", secret, &Value::Null)
 }
 
-fn text(object: &Value, field: &str) -> String {
+pub(super) fn text(object: &Value, field: &str) -> String {
     object[field].as_str().expect("a text").to_owned()
 }
 
-fn remove(agent: &Guarded, path: &str) {
+pub(super) fn remove(agent: &Guarded, path: &str) {
     agent.manage("DELETE", path, &Value::Null);
 }
 
-fn delete(agent: &Guarded, secret: &str) {
+pub(super) fn delete(agent: &Guarded, secret: &str) {
     remove(agent, &format!("acl/token/{}", text(&own(agent, secret).json(), "AccessorID")));
 }
 
@@ -357,8 +362,8 @@ fn a_restore_that_would_lock_out_an_agent_is_refused() {
     assert_eq!(server.get("kv/later")[0]["Key"], "later");
 
     delete(&server, &old);
-    // A token for all nodes would be kept as long as the server has not shown its own token.
     let bystander = server.token(rules);
+    super::restored_agents::wait_for_reports(&server, &snapshot);
     assert_eq!(restore(&server, "&keep-agent-tokens", &snapshot), "token");
     assert_eq!([&old, &new, &bystander].map(|it| own(&server, it).status), [403, 200, 403]);
     let node = json!({"Node": "worker", "Address": "127.0.0.1", "SkipNodeUpdate": true});

@@ -14,7 +14,9 @@ use super::{check, mesh};
 use crate::peering::PeeringRequest;
 use crate::request::acl::AclWrite;
 use crate::request::migration::MigrationRequest;
-use crate::request::{Cluster, KeyOperation, Query, QueryChange, RequestError, UiQuery, Write};
+use crate::request::{
+    Cluster, KeyOperation, Query, QueryChange, RequestError, RestoreRequest, UiQuery, Write,
+};
 
 /// Authorizes a query.
 ///
@@ -229,6 +231,9 @@ pub fn check_cluster(view: &View, caller: &Caller, request: &Cluster) -> Result<
             // Probes contain secrets.
             Agentless::Exchange(_) => return caller.require(Acl, "", Change),
         },
+        Cluster::Restore(RestoreRequest::HoldTokens(held)) => {
+            return caller.require(Node, held.node.as_str(), Change);
+        }
         // A snapshot contains all secrets.
         Cluster::SaveSnapshot { .. } | Cluster::RestoreSnapshot | Cluster::Restore(_) => {
             return caller.require(Acl, "", Change);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use connect_ca::IssuedCertificate;
 use model::agentless::{self, List, Origin, Reply, Report, SharedChange, Work};
-use model::restore::{RestoreOptions, RestoreReport};
+use model::restore::{HeldTokens, RestoreOptions, RestoreReport, RestoreSelection, UsedTokens};
 use model::{
     AclToken, AutopilotConfig, AutopilotHealth, AutopilotState, DatacenterCoordinates, KvChange,
     MigrationStatus, NodeName, RaftConfiguration, Replication, ServerId, ServiceName, ServiceUsage,
@@ -225,9 +225,11 @@ operations! {
     }
 
     /// Starts restoring a snapshot.
-    fn restore_snapshot(options: RestoreOptions) -> Transfer {
-        // Older leaders only know the request without options.
-        if options == RestoreOptions::default() {
+    fn restore_snapshot(options: RestoreOptions, selection: RestoreSelection) -> Transfer {
+        // Older leaders only know the requests with fewer choices.
+        if selection != RestoreSelection::default() {
+            Cluster::Restore(RestoreRequest::BeginWith(options, Box::new(selection)))
+        } else if options == RestoreOptions::default() {
             Cluster::RestoreSnapshot
         } else {
             Cluster::Restore(RestoreRequest::Begin(options))
@@ -239,6 +241,18 @@ operations! {
     fn restore_report(transfer: u64) -> Option<Box<RestoreReport>> {
         Cluster::Restore(RestoreRequest::Report { transfer });
         Response::RestoreReport(report) => report,
+    }
+
+    /// Reports the tokens that an agent holds to the leader.
+    fn hold_tokens(held: HeldTokens) -> () {
+        Cluster::Restore(RestoreRequest::HoldTokens(Box::new(held)));
+        Response::Done => (),
+    }
+
+    /// Returns the tokens that the agents of a datacenter hold.
+    fn used_tokens() -> UsedTokens {
+        Cluster::Restore(RestoreRequest::UsedTokens);
+        Response::UsedTokens(used) => *used,
     }
 
     /// Ends the standby of a restored cluster. Returns false if it has none.

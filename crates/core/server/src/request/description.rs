@@ -15,7 +15,8 @@ use super::acl::{AclQuery, AclWrite};
 use super::migration::MigrationRequest;
 use super::peering::{PeeringQuery, PeeringRequest};
 use super::{
-    Action, Cluster, Consistency, MeshQuery, MeshWrite, Query, ReadOptions, UiQuery, Write,
+    Action, Cluster, Consistency, MeshQuery, MeshWrite, Query, ReadOptions, RestoreRequest,
+    UiQuery, Write,
 };
 
 /// Properties of a request.
@@ -334,6 +335,9 @@ fn of_cluster(request: &Cluster) -> Description {
         Cluster::FireEvent { .. } => (("PUT", "/v1/event/fire/"), Normal, NEVER_BLOCKS, ONCE),
         Cluster::SaveSnapshot { .. } => (("GET", "/v1/snapshot"), Normal, NEVER_BLOCKS, REPEATS),
         Cluster::IsTokenDeleted => (("GET", "(token resolution)"), Normal, NEVER_BLOCKS, REPEATS),
+        Cluster::Restore(RestoreRequest::HoldTokens(_)) => {
+            (("GET", "(anti-entropy)"), Background, NEVER_BLOCKS, REPEATS)
+        }
         Cluster::RestoreSnapshot | Cluster::Restore(_) => {
             (("PUT", "/v1/snapshot"), Normal, NEVER_BLOCKS, REPEATS)
         }

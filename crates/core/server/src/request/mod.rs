@@ -546,7 +546,7 @@ pub enum Cluster {
 }
 
 /// Requests about a restore.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum RestoreRequest {
     /// Like [`Cluster::RestoreSnapshot`], with options.
     Begin(model::restore::RestoreOptions),
@@ -557,6 +557,12 @@ pub enum RestoreRequest {
     },
     /// End the standby after the restore of a snapshot of other servers.
     TakeOver,
+    /// Like [`Self::Begin`], for single objects or a dry run.
+    BeginWith(model::restore::RestoreOptions, Box<model::restore::RestoreSelection>),
+    /// Report the tokens that an agent holds.
+    HoldTokens(Box<model::restore::HeldTokens>),
+    /// Tokens that the agents of this datacenter hold, for a restore in the primary datacenter.
+    UsedTokens,
 }
 
 /// Requests that a server can handle, from worst to best.
@@ -636,6 +642,8 @@ pub enum Response {
     RestoreReport(Option<Box<model::restore::RestoreReport>>),
     /// Response to [`Cluster::IsTokenDeleted`].
     IsTokenDeleted(bool),
+    /// Response to [`RestoreRequest::UsedTokens`].
+    UsedTokens(Box<model::restore::UsedTokens>),
 }
 
 /// Metadata of a read, which is returned in the `X-Consul-*` headers.

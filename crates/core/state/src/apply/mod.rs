@@ -20,6 +20,7 @@ pub(crate) use txn::{apply_operation, is_deletion, read_all, registration_of};
 use crate::authorization::Authorization;
 use crate::command::{Command, CommandError, DeleteIntention};
 use crate::cost::Cost;
+use crate::key::key;
 use crate::level::Level;
 use crate::outcome::Outcome;
 use crate::quota::Quota;
@@ -149,9 +150,7 @@ fn apply_command(draft: &mut Draft, index: u64, command: Command) -> Outcome {
         Command::PutConfigEntry(body) => {
             Outcome::Bool(draft.put_config_entry(index, body.entry, body.cas))
         }
-        Command::DeleteConfigEntry(it) => {
-            Outcome::Bool(draft.delete_config_entry(index, it.kind, &it.name, it.cas))
-        }
+        Command::DeleteConfigEntry(it) => delete_entry(draft, index, &it),
         Command::PutIntention(intention) => {
             Outcome::from_result(draft.put_intention(index, &intention))
         }
@@ -170,10 +169,7 @@ fn apply_command(draft: &mut Draft, index: u64, command: Command) -> Outcome {
         Command::PreparedQuery(query) => {
             Outcome::from_result(prepared_query::apply_query(draft, index, query))
         }
-        Command::PreparedQueryDeletion { id } => {
-            draft.delete_prepared_query(index, &id);
-            Outcome::Bool(true)
-        }
+        Command::PreparedQueryDeletion { id } => delete_query(draft, index, &id),
         Command::PutPeering(body) => {
             Outcome::Bool(draft.put_peering(index, body.peering, body.expected_index))
         }
@@ -186,6 +182,24 @@ fn apply_command(draft: &mut Draft, index: u64, command: Command) -> Outcome {
         Command::Migration(step) => crate::migration::apply_step(draft, index, step),
         Command::ImportServices(body) => Outcome::Bool(draft.import_services(index, body)),
     }
+}
+
+fn delete_entry(draft: &mut Draft, index: u64, body: &crate::DeleteConfigEntry) -> Outcome {
+    let old = draft.tables.config_entry(body.kind, &body.name).cloned();
+    let is_deleted = draft.delete_config_entry(index, body.kind, &body.name, body.cas);
+    // Intentions are recorded one by one.
+    if let Some(old) = old.filter(|_| is_deleted && body.kind != EntryKind::ServiceIntentions) {
+        draft.note_deletion(index, Grant::Entry(&old));
+    }
+    Outcome::Bool(is_deleted)
+}
+
+fn delete_query(draft: &mut Draft, index: u64, id: &str) -> Outcome {
+    if let Some(old) = draft.tables.prepared_queries.get(&key([id])).cloned() {
+        draft.note_deletion(index, Grant::Query(&old));
+    }
+    draft.delete_prepared_query(index, id);
+    Outcome::Bool(true)
 }
 
 fn delete_peering(draft: &mut Draft, index: u64, body: &crate::DeletePeering) -> Outcome {

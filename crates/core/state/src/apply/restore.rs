@@ -162,11 +162,17 @@ pub(crate) fn follow_plan(
     live: &Tables,
     plan: &RestorePlan,
 ) -> Vec<ReportedObject> {
-    if !plan.is_from_own_servers && !live.has_written(&restored.tables) {
+    let is_of_others = !plan.is_from_own_servers && !live.has_written(&restored.tables);
+    if is_of_others {
         restored.tables.standby = Standby::of(&restored.tables, index);
     }
     restored.tables.level = live.level;
-    restored.restore_access(index, live, plan)
+    let revoked = restored.restore_access(index, live, plan);
+    // A retained peering or CA can have the secrets of another snapshot of the same servers.
+    if is_of_others && !plan.retained.is_empty() {
+        restored.tables.standby = Standby::of(&restored.tables, index);
+    }
+    revoked
 }
 
 /// Changes the standby that has begun at the index `since`, unless a restore has replaced it.

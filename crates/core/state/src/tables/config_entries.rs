@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use model::{ConfigEntry, EntryKind};
 
-use super::{Draft, Tables};
+use super::{Draft, Grant, Tables};
 use crate::key::key;
 use crate::source::Table;
 
@@ -54,6 +54,7 @@ impl Draft {
         entry.create_index = existing.map_or(index, |existing| existing.create_index);
         entry.modify_index = index;
         self.bump_intentions(entry.kind(), index);
+        self.regrant(Grant::Entry(&entry));
         let entry = Arc::new(entry);
         self.insert_config_entry(Arc::clone(&entry));
         self.update_virtual_ip(index, entry.kind(), &entry.name);

@@ -3,7 +3,7 @@
 use model::restore::{GrantKind, ReportedObject, allows, rules_grant};
 use model::{
     AclAuthMethod, AclBindingRule, AclPolicy, AclRole, AclToken, ConfigEntry, IntentionAction,
-    IntentionSource, Peering, Token,
+    IntentionSource, MeshCa, Peering, PreparedQuery, Token,
 };
 
 use super::Tables;
@@ -21,6 +21,11 @@ pub(crate) enum Grant<'a> {
     /// Source in the entry of its destination.
     Intention(&'a ConfigEntry, &'a IntentionSource),
     Peering(&'a Peering),
+    Entry(&'a ConfigEntry),
+    /// `JWT` of a `service-intentions` entry.
+    Jwt(&'a ConfigEntry),
+    Query(&'a PreparedQuery),
+    Ca(&'a MeshCa),
 }
 
 /// Returns a name of fixed length that reveals no secret.
@@ -68,12 +73,32 @@ impl Grant<'_> {
                 name_of("intention", &[key([&entry.name]), source_key(source)].concat())
             }
             Self::Peering(it) => name_of("peering", &key([&it.id])),
+            Self::Entry(it) => name_of("config-entry", &key([it.kind().as_str(), &it.name])),
+            Self::Jwt(it) => name_of("jwt", &key([&it.name])),
+            Self::Query(it) => name_of("prepared-query", &key([&it.id])),
+            Self::Ca(_) => name_of("ca", &[]),
+        }
+    }
+
+    /// Returns the `ModifyIndex`.
+    pub(super) fn index(self) -> u64 {
+        match self {
+            Self::Token(it) => it.modify_index,
+            Self::Policy(it) => it.modify_index,
+            Self::Role(it) => it.modify_index,
+            Self::AuthMethod(it) => it.modify_index,
+            Self::BindingRule(it) => it.modify_index,
+            Self::Intention(it, _) | Self::Entry(it) | Self::Jwt(it) => it.modify_index,
+            Self::Peering(it) => it.modify_index,
+            Self::Query(it) => it.modify_index,
+            Self::Ca(it) => it.modify_index,
         }
     }
 
     /// Returns the description for the caller of a restore.
     pub(crate) fn reported(self) -> ReportedObject {
-        let (kind, id, name) = match self {
+        let entry_id = |it: &ConfigEntry| format!("{}/{}", it.kind(), it.name);
+        let (kind, id, name): (_, _, &str) = match self {
             Self::Token(it) => (GrantKind::Token, it.accessor_id.clone(), &it.description),
             Self::Policy(it) => (GrantKind::Policy, it.id.clone(), &it.name),
             Self::Role(it) => (GrantKind::Role, it.id.clone(), &it.name),
@@ -86,6 +111,10 @@ impl Grant<'_> {
                 (GrantKind::Intention, id, &it.description)
             }
             Self::Peering(it) => (GrantKind::Peering, it.id.clone(), &it.name),
+            Self::Entry(it) => (GrantKind::ConfigEntry, entry_id(it), ""),
+            Self::Jwt(it) => (GrantKind::ConfigEntry, entry_id(it), "JWT"),
+            Self::Query(it) => (GrantKind::PreparedQuery, it.id.clone(), &it.name),
+            Self::Ca(it) => (GrantKind::Ca, it.trust_domain(), ""),
         };
         let name = &name[..name.floor_char_boundary(crate::limits::REPORTED_NAME_BYTES_MAX)];
         ReportedObject { kind, id, name: name.to_owned() }
@@ -93,8 +122,8 @@ impl Grant<'_> {
 }
 
 impl Tables {
-    /// Returns all objects that grant access. Policies and intentions that only deny are not among
-    /// them.
+    /// Returns the ACL objects, intentions and peerings that grant access. Policies and intentions
+    /// that only deny are not among them.
     pub(super) fn grants(&self) -> impl Iterator<Item = Grant<'_>> {
         let acl = &self.acl;
         let policies = acl.policies.iter().filter(|it| rules_grant(&it.rules));

@@ -24,6 +24,7 @@ mod peerings;
 mod prepared_queries;
 mod reaped;
 mod restored_access;
+mod retained;
 mod revocations;
 mod services;
 mod sessions;

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::restore::{ReportedObject, rules_grant};
+use model::restore::{ReportedObject, rules_deny, rules_grant};
 use model::{
     ANONYMOUS_ACCESSOR, AclLink, AclPolicy, AclRole, AclToken, ConfigEntry, EntryKind,
     IntentionAction, IntentionSource, NodeIdentity, ServiceIdentity, TemplatedPolicy,
@@ -12,13 +12,14 @@ use model::{
 use super::grants::{Grant, narrows, source_key};
 use super::{Draft, Tables};
 use crate::key::{Bytes, key};
+use crate::level::Level;
 use crate::restore::RestorePlan;
 
 /// Grant of a snapshot that was revoked afterwards, or a later restriction.
-struct Revoked<'a> {
-    grant: Grant<'a>,
+pub(super) struct Revoked<'a> {
+    pub(super) grant: Grant<'a>,
     /// Current version, if the grant was only narrowed or turned into a denial.
-    current: Option<Grant<'a>>,
+    pub(super) current: Option<Grant<'a>>,
 }
 
 /// Roles and policies of a kept object that are copied from the replaced state.
@@ -68,7 +69,7 @@ fn links(grant: Grant<'_>) -> BTreeSet<Link<'_>> {
 
 /// Returns whether a policy may have a `deny` rule. The state cannot parse rules.
 fn may_deny(policy: &AclPolicy) -> bool {
-    policy.rules.to_lowercase().contains("\"deny\"")
+    rules_deny(&policy.rules)
 }
 
 /// Returns whether `new` may deny calls that `old` left to a wildcard or to the default.
@@ -90,6 +91,19 @@ impl Tables {
         };
         self.descends_from_any(snapshot)
             || created(self).is_some_and(|it| Some(it) == created(snapshot))
+    }
+
+    /// Returns whether the edits of this state also apply to `snapshot`. After the restore of
+    /// another cluster's snapshot, they are edits of that cluster.
+    pub(super) fn is_same_cluster(&self, snapshot: &Self) -> bool {
+        let datacenter = snapshot.nodes.iter().map(|it| &it.datacenter).find(|it| !it.is_empty());
+        let ids = datacenter.and_then(|it| self.data_ids.get(it).zip(snapshot.data_ids.get(it)));
+        self.has_origin_of(snapshot) && ids.is_none_or(|(own, saved)| own == saved)
+    }
+
+    /// Returns whether the record may lack revocations that followed `snapshot`.
+    pub(super) fn has_forgotten_since(&self, snapshot: &Self) -> bool {
+        self.is_after(self.revocations_forgotten(), snapshot) && self.has_origin_of(snapshot)
     }
 
     /// Returns whether this state has written `index` after `snapshot` was saved.
@@ -115,8 +129,7 @@ impl Tables {
     /// Returns the grants of `snapshot` that this state has revoked.
     fn revoked_in<'a>(&'a self, snapshot: &'a Self) -> Vec<Revoked<'a>> {
         // Without a complete record, each grant that is gone counts as revoked.
-        let is_incomplete =
-            self.is_after(self.revocations_forgotten(), snapshot) && self.has_origin_of(snapshot);
+        let is_incomplete = self.has_forgotten_since(snapshot);
         let sources = self.sources_by_pair();
         let revoked = snapshot.grants().filter_map(|grant| {
             let current = match grant {
@@ -148,10 +161,7 @@ impl Tables {
     /// Returns the policies and intentions with which this state has restricted access after
     /// `snapshot`, without revoking one of its grants.
     fn restrictions_since<'a>(&'a self, snapshot: &Self, plan: &RestorePlan) -> Vec<Revoked<'a>> {
-        // After the restore of another cluster's snapshot, the restrictions are that cluster's.
-        let datacenter = snapshot.nodes.iter().map(|it| &it.datacenter).find(|it| !it.is_empty());
-        let ids = datacenter.and_then(|it| self.data_ids.get(it).zip(snapshot.data_ids.get(it)));
-        if !self.has_origin_of(snapshot) || ids.is_some_and(|(own, saved)| own != saved) {
+        if !self.is_same_cluster(snapshot) {
             return Vec::new();
         }
         let policies = plan.narrowed_policies.iter();
@@ -176,8 +186,8 @@ impl Tables {
         sources.collect()
     }
 
-    /// Returns the object of this state with the identity of an ACL object or a peering.
-    fn current_version(&self, grant: Grant<'_>) -> Option<Grant<'_>> {
+    /// Returns the object of this state with the identity of `grant`; `None` for an intention.
+    pub(super) fn current_version(&self, grant: Grant<'_>) -> Option<Grant<'_>> {
         let acl = &self.acl;
         Some(match grant {
             Grant::Token(it) => Grant::Token(acl.secrets.get(it.secret_id.secret().as_bytes())?),
@@ -189,6 +199,10 @@ impl Tables {
                 Grant::Peering(self.peering(&it.name).filter(|new| new.id == it.id)?)
             }
             Grant::Intention(..) => return None,
+            Grant::Entry(it) => Grant::Entry(self.config_entry(it.kind(), &it.name)?),
+            Grant::Jwt(it) => Grant::Jwt(self.config_entry(it.kind(), &it.name)?),
+            Grant::Query(it) => Grant::Query(self.prepared_queries.get(&key([&it.id]))?),
+            Grant::Ca(_) => Grant::Ca(self.mesh_ca()?),
         })
     }
 
@@ -225,7 +239,7 @@ impl Tables {
 
 impl Draft {
     /// Adjusts the access in a restored snapshot that replaces the state `live`. Returns the grants
-    /// that were revoked after the snapshot.
+    /// that were revoked after the snapshot, without the single ones that it has revived.
     pub(crate) fn restore_access(
         &mut self,
         index: u64,
@@ -235,12 +249,18 @@ impl Draft {
         let snapshot = self.tables.clone();
         let mut revoked = live.revoked_in(&snapshot);
         self.keep_revocations(live);
-        if plan.revives {
-            revoked.iter().for_each(|it| self.revive(it.grant));
-        }
+        let is_revived = |it: &Revoked<'_>| {
+            plan.revives || !plan.revived.is_empty() && it.grant.reported().is_among(&plan.revived)
+        };
+        revoked.iter().filter(|it| is_revived(it)).for_each(|it| self.revive(it.grant));
         revoked.extend(live.restrictions_since(&snapshot, plan));
+        let retained = live.retained(&snapshot, &plan.retained, &revoked);
+        let undeleted = retained.iter().filter(|it| it.current.is_none() && is_revived(it));
+        undeleted.for_each(|it| self.revive(it.grant));
+        revoked.extend(retained);
         if !plan.revives {
-            self.revoke_again(index, live, &revoked);
+            let staying = Vec::from_iter(revoked.iter().filter(|it| !is_revived(it)));
+            self.revoke_again(index, live, &staying);
             self.keep_denials(index, live, &snapshot);
         }
         // New servers may have been configured with a management token that the snapshot has revoked.
@@ -249,20 +269,31 @@ impl Draft {
         for token in kept.filter(|it| !(is_foreign && snapshot.was_revoked(&it.secret_id))) {
             self.keep_token(index, live, token, Linked::All);
         }
+        // An object that stays can take a revived one with it, as an auth method does its tokens.
+        revoked.retain(|it| {
+            plan.revives || !is_revived(it) || !self.tables.agrees_with(&snapshot, it.grant)
+        });
         revoked.iter().map(|it| it.grant.reported()).collect()
     }
 
-    fn revoke_again(&mut self, index: u64, live: &Tables, revoked: &[Revoked<'_>]) {
+    fn revoke_again(&mut self, index: u64, live: &Tables, revoked: &[&Revoked<'_>]) {
         // Each entry is written once, however many of its sources change.
         let mut entries = BTreeMap::<&str, BTreeMap<Bytes, Option<&IntentionSource>>>::new();
         // Deletions come first, because they free the names of the objects that replaced them.
-        let (deleted, changed): (Vec<_>, Vec<_>) =
-            revoked.iter().partition(|it| it.current.is_none());
+        let (deleted, changed): (Vec<&Revoked<'_>>, Vec<_>) =
+            revoked.iter().copied().partition(|it| it.current.is_none());
         for Revoked { grant, current } in deleted.into_iter().chain(changed) {
             match (*grant, *current) {
                 (_, Some(Grant::Token(new))) => self.keep_token(index, live, new, Linked::Missing),
                 (_, Some(Grant::Role(new))) => self.keep_role(index, live, new, Linked::Missing),
                 (_, Some(Grant::Policy(new))) => self.keep_policy(index, new),
+                (_, Some(Grant::AuthMethod(new))) => self.put_auth_method(index, new.clone()),
+                (_, Some(Grant::BindingRule(new))) => self.put_binding_rule(index, new.clone()),
+                (_, Some(Grant::Peering(new))) if new.state != model::PeeringState::Deleting => {
+                    let restored = self.tables.peering(&new.name).map_or(0, |it| it.modify_index);
+                    self.put_peering(index, new.clone(), restored);
+                }
+                (Grant::Entry(_) | Grant::Jwt(_) | Grant::Query(_) | Grant::Ca(_), _) => {}
                 (Grant::Token(it), _) => self.withhold_token(index, live, it),
                 (Grant::Role(it), _) => self.delete_role(index, &it.id),
                 (Grant::Policy(it), _) => self.delete_policy(index, &it.id),
@@ -292,12 +323,17 @@ impl Draft {
             sources.extend(changes.into_values().flatten().cloned());
             let mut entry = ConfigEntry::clone(base);
             entry.set_sources(sources);
+            if old.is_none() && live.level >= Level::RETAINED_EDITS {
+                // The plan decides about the current `JWT`.
+                super::retained::set_jwt(&mut entry, None);
+            }
             if entry.sources().is_empty() {
                 self.delete_config_entry(index, kind, name, None);
             } else {
                 self.put_config_entry(index, entry, None);
             }
         }
+        self.keep_settings(index, revoked);
     }
 
     /// Deletes a token that the state `live` lacks. An earlier restore may only have dropped it, so
@@ -358,6 +394,15 @@ impl Draft {
             }
         }
         self.keep_policies(index, live, &token.policies, linked);
+        // The deletion of an auth method must still revoke its tokens. Without its binding rules,
+        // the method admits no new logins.
+        let method = key([&token.auth_method]);
+        if live.level >= Level::RETAINED_EDITS
+            && self.tables.acl.auth_methods.get(&method).is_none()
+            && let Some(method) = live.acl.auth_methods.get(&method)
+        {
+            self.put_auth_method(index, model::AclAuthMethod::clone(method));
+        }
         let same_secret = self.tables.acl.secrets.get(token.secret_id.secret().as_bytes());
         let accessor_id = same_secret.map_or(&token.accessor_id, |it| &it.accessor_id).clone();
         self.put_token(index, AclToken { accessor_id, ..token.clone() });
@@ -365,6 +410,6 @@ impl Draft {
 }
 
 /// Returns the name for a kept object, with its ID if another object is the `owner` of the name.
-fn free_name(name: &str, id: &str, owner: Option<&str>) -> String {
+pub(super) fn free_name(name: &str, id: &str, owner: Option<&str>) -> String {
     if owner.is_none_or(|owner| owner == id) { name.to_owned() } else { format!("kept-{id}") }
 }

@@ -102,6 +102,14 @@ impl Draft {
         }
     }
 
+    /// Records the deletion of a config entry or a prepared query. The leader of a restore decides
+    /// whether it has taken access away.
+    pub(crate) fn note_deletion(&mut self, index: u64, grant: Grant<'_>) {
+        if self.tables.level >= Level::RETAINED_EDITS {
+            self.revoke(index, grant);
+        }
+    }
+
     /// Removes the revocation of a grant that was given again.
     pub(super) fn regrant(&mut self, grant: Grant<'_>) {
         let count = self.tables.number(COUNT);
@@ -161,8 +169,11 @@ impl Draft {
         }
         // What the replaced state has was given again after the revocations in the snapshot, unless
         // it was only revived.
-        let given =
-            replaced.grants().filter(|it| replaced.indexes.get(&it.name()) != Some(&REVIVED));
+        let entries = replaced.config_entries.iter().map(|it| Grant::Entry(it));
+        let given = replaced
+            .grants()
+            .chain(entries)
+            .filter(|it| replaced.indexes.get(&it.name()) != Some(&REVIVED));
         given.for_each(|grant| self.regrant(grant));
         for (name, index) in replaced.indexes.newer(&key([GRANTS]), 0) {
             if *index != REVIVED || self.tables.revocation(&name).is_none() {

@@ -289,18 +289,33 @@ fn samples() -> Vec<(&'static str, Command)> {
     first_samples().into_iter().chain(shared_samples()).chain(planned_restore_samples()).collect()
 }
 
-fn planned_restore_samples() -> [(&'static str, Command); 3] {
+fn planned_restore_samples() -> [(&'static str, Command); 4] {
     let plan = state::RestorePlan {
         revives: true,
         kept_tokens: vec!["a".to_owned()],
         is_from_own_servers: true,
         time: Timestamp(1 << 60),
-        narrowed_policies: Vec::new(),
+        ..state::RestorePlan::default()
     };
+    let name = || "a".to_owned();
+    let retained = vec![
+        state::Retained::Token(name()),
+        state::Retained::Role(name()),
+        state::Retained::AuthMethod(name()),
+        state::Retained::BindingRule(name()),
+        state::Retained::Intention { destination: name(), source: [name(), name(), name()] },
+        state::Retained::IntentionsJwt(name()),
+        state::Retained::Entry(model::EntryKind::Mesh, name()),
+        state::Retained::Query(name()),
+        state::Retained::Peering(name()),
+        state::Retained::Ca,
+    ];
+    let retaining = state::RestorePlan { retained, revived: vec![name()], ..plan.clone() };
     [
         ("restore_replace", RestoreStep::Replace(plan)),
         ("restore_original", RestoreStep::Original { is_running: true }),
         ("restore_take_over", RestoreStep::TakeOver),
+        ("restore_retaining", RestoreStep::Replace(retaining)),
     ]
     .map(|(name, step)| (name, Command::Restore(RestoreChange { id: 7, step })))
 }

@@ -55,7 +55,7 @@ pub static PARAMETERS: &[(&str, Kind, &str)] = &[
     (
         "keep-agent-tokens",
         Flag,
-        "Keeps the tokens of running agents that a restore would lock out.",
+        "Keeps the tokens that agents hold, if a restore would drop or weaken them.",
     ),
     ("keys", Flag, "Returns only the names of the keys."),
     ("kind", Text, "Kinds of objects, separated by commas."),
@@ -101,6 +101,7 @@ pub static PARAMETERS: &[(&str, Kind, &str)] = &[
     ),
     ("resource", Text, "Type of the object, such as `key` or `service`."),
     ("revive", Flag, "Brings back the access that was revoked after the snapshot."),
+    ("revive-only", Text, "Brings back one listed object, given as `KIND/ID`; can be repeated."),
     ("role", Text, "ID of a role."),
     ("sameness-group", Text, "Sameness group of Consul Enterprise; no endpoint supports it."),
     ("search", Text, "Words that an entry must contain, in any order and case."),

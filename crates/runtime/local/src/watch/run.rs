@@ -117,6 +117,12 @@ impl Watches {
         Self { tls, running: Mutex::default() }
     }
 
+    /// Returns the tokens of the running watches.
+    pub(crate) fn tokens(&self) -> Vec<Token> {
+        let token = |it: &RunningWatch| Token::new(&it.current.borrow().plan.watch.token);
+        self.running.lock().0.iter().map(token).collect()
+    }
+
     /// Replaces the running watches. Must be called within a Tokio runtime.
     pub fn replace(&self, mut added: Vec<ReadyWatch>) {
         let (running, tasks) = &mut *self.running.lock();

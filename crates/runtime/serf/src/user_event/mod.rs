@@ -12,7 +12,7 @@ use crate::Pool;
 pub use format::{NAME_PREFIX, decode as decode_payload, encode};
 
 /// Name of the event sent by a new leader. Consul's agents use it to find the leader immediately.
-pub(crate) const NEW_LEADER: &str = "consul:new-leader";
+pub const NEW_LEADER: &str = "consul:new-leader";
 /// Name of the event that the leader sends after a restore. Consul's agents ignore it.
 pub const RESTORED: &str = "concord:restored";
 

@@ -1,46 +1,20 @@
-//! Agents that a restore would lock out, because their tokens could no longer write their nodes.
+//! Tokens of agents that a restore would drop or weaken.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use acl::{Level, Resource};
-use model::{AclToken, NodeName, SERF_CHECK_ID, Token};
-use parking_lot::Mutex;
+use model::restore::{TokenDigest, UsedTokens};
+use model::{ANONYMOUS_ACCESSOR, AclToken, NodeName, Token};
 use server::acl::{AclSettings, Caller, Guard};
 use server::request::{ErrorKind, RequestError};
 use state::{INITIAL_TOKEN_DESCRIPTION, View};
 
-/// Number of agents above which their tokens are forgotten, until their next anti-entropy run.
-const AGENTS_MAX: usize = 100_000;
-/// Maximum number of nodes that an error names.
-const NAMED_MAX: usize = 5;
+use super::NAMED_MAX;
+use super::held::{Holdings, SeenAgent, running};
 
-/// Accessor ID of the token with which each agent has last compared its node, by node name.
-#[derive(Default)]
-pub(crate) struct SeenAgentTokens(Mutex<HashMap<NodeName, String>>);
-
-impl SeenAgentTokens {
-    /// Records the caller of an anti-entropy run.
-    pub(crate) fn note(&self, node: &NodeName, caller: &Caller) {
-        if caller.accessor().is_empty() {
-            return;
-        }
-        let mut all = self.0.lock();
-        if all.len() >= AGENTS_MAX {
-            all.clear();
-        }
-        all.insert(node.clone(), caller.accessor().to_owned());
-    }
-
-    /// Forgets all tokens, which may have changed while another server was the leader.
-    pub(crate) fn clear(&self) {
-        self.0.lock().clear();
-    }
-
-    pub(super) fn all(&self) -> HashMap<NodeName, String> {
-        self.0.lock().clone()
-    }
-}
+/// Limit on the comparisons of permissions in one plan. Beyond it, each changed token is kept.
+const COMPARISONS_MAX: usize = 5_000_000;
 
 fn writes(caller: &Caller, node: &NodeName) -> bool {
     caller.allows(Resource::Node, node.as_str(), Level::Write)
@@ -61,31 +35,120 @@ impl<'a> Access<'a> {
     pub(super) fn caller(&self, secret: &Token) -> Option<Caller> {
         self.guard.caller(self.view, secret, backend::tokens::now()).ok()
     }
+
+    /// Returns the tokens that a restore can drop. The leader creates the others again.
+    fn tokens(&self) -> impl Iterator<Item = &'a AclToken> {
+        self.view.acl_tokens().map(Arc::as_ref).filter(|it| {
+            it.description != INITIAL_TOKEN_DESCRIPTION && it.accessor_id != ANONYMOUS_ACCESSOR
+        })
+    }
+
+    /// Returns whether a token is valid in this state, and no longer exists in the state `after`.
+    fn drops(&self, after: &Access<'_>, token: &AclToken) -> bool {
+        after.view.acl_token_by_secret(&token.secret_id).is_none()
+            && self.caller(&token.secret_id).is_some()
+    }
+}
+
+/// Objects for which an agent can need permissions: the nodes, services and prepared queries.
+struct Work<'a> {
+    objects: Vec<(Resource, &'a str)>,
+    /// Number of comparisons that are left.
+    budget: usize,
+}
+
+impl<'a> Work<'a> {
+    fn of(view: &'a View) -> Self {
+        let instances = view.nodes().flat_map(|it| view.instances_on(&it.node));
+        let services = BTreeSet::from_iter(instances.map(|it| it.service.service.as_str()));
+        let objects = (view.nodes().map(|it| (Resource::Node, it.node.as_str())))
+            .chain(services.into_iter().map(|it| (Resource::Service, it)))
+            .chain(view.prepared_queries().map(|it| (Resource::Query, it.name.as_str())));
+        Self { objects: objects.collect(), budget: COMPARISONS_MAX }
+    }
+
+    /// Returns whether a token loses a permission for these objects, or for replication. If it only
+    /// loses others, such as those for keys, it goes back to the snapshot.
+    fn suffers(&mut self, before: &Access<'_>, after: &Access<'_>, token: &AclToken) -> bool {
+        let version = |it: &Access<'_>| it.view.permission_version(&token.accessor_id);
+        if version(before) == version(after) {
+            return false;
+        }
+        let secret = &token.secret_id;
+        let (Some(old), Some(new)) = (before.caller(secret), after.caller(secret)) else {
+            return false;
+        };
+        let Some(budget) = self.budget.checked_sub(self.objects.len()) else { return true };
+        self.budget = budget;
+        let is_lost = |(resource, name): &(Resource, &str)| {
+            [Level::Read, Level::Write]
+                .into_iter()
+                .any(|it| old.allows(*resource, name, it) && !new.allows(*resource, name, it))
+        };
+        (old.may_replicate() && !new.may_replicate()) || self.objects.iter().any(is_lost)
+    }
+}
+
+/// Returns the accessor IDs of the tokens that agents hold, and that a restore would drop or
+/// weaken.
+///
+/// If an agent has not reported its tokens, it may hold any token for nodes or services. Only a
+/// server of another datacenter needs one with `acl:write`.
+pub(super) fn needed(
+    before: &Access<'_>,
+    after: &Access<'_>,
+    holdings: &Holdings<'_>,
+    remote: &[(String, UsedTokens)],
+) -> Vec<String> {
+    let own = holdings.used();
+    let held = remote.iter().flat_map(|(_, it)| &it.digests).chain(&own.digests);
+    let held = BTreeSet::from_iter(held);
+    let knows_remote = remote.iter().all(|(_, it)| it.is_complete);
+    let may_be_held = |token: &AclToken| {
+        before.caller(&token.secret_id).is_some_and(|it| {
+            let is_for_catalog = [Resource::Node, Resource::Service]
+                .into_iter()
+                .any(|resource| it.allows_some(resource, Level::Read));
+            (!knows_remote && !token.local && (is_for_catalog || it.may_replicate()))
+                || (!own.is_complete
+                    && is_for_catalog
+                    && !it.allows(Resource::Acl, "", Level::Write))
+        })
+    };
+    let mut work = Work::of(before.view);
+    let needed = before.tokens().filter(|token| {
+        if held.contains(&TokenDigest::of(&token.secret_id)) {
+            before.drops(after, token) || work.suffers(before, after, token)
+        } else {
+            before.drops(after, token) && may_be_held(token)
+        }
+    });
+    needed.map(|it| it.accessor_id.clone()).collect()
 }
 
 /// Accessor IDs of the tokens that stop working, by the node of their agent.
 pub(super) struct Lockout(BTreeMap<NodeName, Vec<String>>);
 
 impl Lockout {
-    /// Finds the running agents whose tokens work `before` a restore, but not `after` it.
+    /// Finds the running agents whose tokens work `before` a restore, but not `after` it. The
+    /// tokens of services and checks belong to applications, and do not count.
     ///
     /// A new leader has not seen the token of each agent. Such an agent is locked out if all tokens
     /// stop working that may write its node, apart from those of administrators.
     pub(super) fn find(
         before: &Access<'_>,
         after: &Access<'_>,
-        seen: &HashMap<NodeName, String>,
+        seen: &HashMap<NodeName, SeenAgent>,
+        holdings: &Holdings<'_>,
     ) -> Self {
         let view = before.view;
         let mut lost = BTreeMap::<NodeName, Vec<String>>::new();
         let mut unseen = BTreeSet::new();
-        let is_running =
-            |node: &&NodeName| view.check(node, SERF_CHECK_ID).is_some_and(|it| it.is_passing());
         let works = |access: &Access<'_>, token: &AclToken, node| {
             access.caller(&token.secret_id).is_some_and(|it| writes(&it, node))
         };
-        for node in view.nodes().map(|it| &it.node).filter(is_running) {
-            match seen.get(node).and_then(|it| view.acl_token(it)) {
+        for node in running(view) {
+            match seen.get(node).and_then(|it| view.acl_token(it.accessor.as_ref()?)) {
                 Some(token) if !works(before, token, node) => {}
                 // The leader creates its initial token again.
                 Some(token)
@@ -115,6 +178,15 @@ impl Lockout {
                 } else {
                     lost.entry(node.clone()).or_default().push(token.accessor_id.clone());
                 }
+            }
+        }
+        let dropped = before.tokens().filter(|it| before.drops(after, it));
+        let dropped = HashMap::<_, _>::from_iter(
+            dropped.map(|it| (TokenDigest::of(&it.secret_id), &it.accessor_id)),
+        );
+        for (held, _) in holdings.reported.iter().filter(|(_, is_running)| *is_running) {
+            for accessor in held.own.iter().filter_map(|it| dropped.get(it)) {
+                lost.entry(held.node.clone()).or_default().push(String::clone(accessor));
             }
         }
         Self(lost)

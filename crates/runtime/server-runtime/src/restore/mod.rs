@@ -2,23 +2,36 @@
 //! takeover from the cluster that has saved the snapshot.
 
 mod agents;
+mod held;
+#[cfg(test)]
+mod tests;
 
-use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
 
-use acl::{Authorizer, Level as AccessLevel, Resource, Rules, Syntax};
-use model::restore::{AgentTokens, RestoreOptions, RestoreReport};
-use model::{AclPolicy, NodeName, Token};
+use acl::{Level as AccessLevel, Resource};
+use model::Token;
+use model::restore::{
+    AgentTokens, ReportedObject, RestoreOptions, RestoreReport, RestoreSelection, UsedTokens,
+};
 use parking_lot::Mutex;
 use raft::node::ProposeError;
 use rpc::message::Method;
 use server::acl::AclSettings;
 use server::operation;
-use server::request::{Consistency, RequestError, Response, RestoreRequest};
-use state::{Command, RestoreChange, RestorePlan, RestoreStep, Snapshot, View};
+use server::request::{Consistency, ErrorKind, RequestError, Response, RestoreRequest};
+use state::{Command, Level, RestoreChange, RestorePlan, RestoreStep, Snapshot, View};
 
-use self::agents::{Access, Lockout, SeenAgentTokens};
+use self::agents::{Access, Lockout};
+use self::held::{Holdings, SeenAgentTokens};
 use crate::server::Server;
 
+/// Maximum number of objects that an error names.
+const NAMED_MAX: usize = 5;
+/// Maximum number of agents and datacenters in a report.
+const UNREPORTED_MAX: usize = 100;
+/// Time in which another datacenter must name the tokens of its agents.
+const REMOTE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of objects in each list of a report.
 const REPORTED_MAX: usize = 10_000;
 
@@ -29,7 +42,7 @@ pub(crate) const STANDBY: &str = "this cluster has restored the snapshot of othe
 /// Knowledge of one server about restores.
 #[derive(Default)]
 pub(crate) struct Restores {
-    pub(crate) agent_tokens: SeenAgentTokens,
+    pub(crate) agent_tokens: Arc<SeenAgentTokens>,
     /// Number of the transfer of the last restore, and its report.
     pub(crate) last: Mutex<Option<(u64, RestoreReport)>>,
 }
@@ -37,32 +50,39 @@ pub(crate) struct Restores {
 /// Inputs of the plan of a restore, besides the two states.
 pub(crate) struct Planner {
     options: RestoreOptions,
+    selection: RestoreSelection,
     /// Secret of the caller.
     token: Token,
     settings: AclSettings,
-    agent_tokens: HashMap<NodeName, String>,
+    agent_tokens: Arc<SeenAgentTokens>,
+    /// Tokens of the agents in the secondary datacenters, by datacenter.
+    remote_tokens: Vec<(String, UsedTokens)>,
     /// Current Raft configuration.
     servers: Vec<model::RaftServer>,
 }
 
-impl Planner {
-    /// Returns whether the caller accepts a restore without a plan.
-    pub(crate) fn accepts_revival(&self) -> bool {
-        self.options.revives && self.options.agent_tokens != AgentTokens::Keep
-    }
+fn refusal(cause: &str) -> RequestError {
+    RequestError::new(ErrorKind::BadRequest, format!("{cause}; nothing was changed"))
+}
 
-    /// Returns whether the version `new` of a policy takes away some access. Rules that cannot be
-    /// compared count as narrowed.
-    fn was_narrowed(&self, old: &AclPolicy, new: &AclPolicy) -> bool {
-        let parse = |policy: &AclPolicy| {
-            let rules = Rules::parse(&policy.rules, Syntax::Current).ok()?;
-            Some(Authorizer::new([&rules], self.settings.default))
-        };
-        let narrows = || parse(old).zip(parse(new)).is_none_or(|(old, new)| new.narrows(&old));
-        let loses_datacenter = !new.datacenters.is_empty()
-            && (old.datacenters.is_empty()
-                || old.datacenters.iter().any(|it| !new.datacenters.contains(it)));
-        loses_datacenter || (old.rules != new.rules && narrows())
+/// Returns the selectors of the first objects, for an error.
+fn named<'a>(objects: impl IntoIterator<Item = &'a ReportedObject>) -> String {
+    Vec::from_iter(objects.into_iter().take(NAMED_MAX).map(ReportedObject::selector)).join(", ")
+}
+
+impl Planner {
+    /// Returns the report of a restore among servers that know no plans, if the caller accepts it.
+    pub(crate) fn report_without_plan(&self) -> Result<RestoreReport, RequestError> {
+        if self.options.revives
+            && self.options.agent_tokens != AgentTokens::Keep
+            && self.selection == RestoreSelection::default()
+        {
+            return Ok(RestoreReport::default());
+        }
+        Err(RequestError::failed(
+            "not all servers are upgraded, so the restore would bring back revoked access and keep no \
+             tokens: finish the upgrade, or pass only -revive (?revive); nothing was changed",
+        ))
     }
 
     /// Returns the plan for replacing `live` with `snapshot`, and its effects. This can take seconds.
@@ -76,52 +96,144 @@ impl Planner {
         // An equal address proves nothing: a drill can run in a copy of the network.
         let has_saved =
             |it: &model::RaftServer| savers.iter().any(|other| other.id == it.id.as_str());
-        let saved = snapshot.view();
-        let narrowed = live.acl_policies().filter(|new| {
-            saved.acl_policy(&new.id).is_some_and(|old| {
-                live.is_later_version(new.modify_index, &saved, old.modify_index)
-                    && self.was_narrowed(old, new)
-            })
-        });
         let mut plan = RestorePlan {
             revives: self.options.revives,
-            kept_tokens: Vec::new(),
             is_from_own_servers: self.servers.iter().any(has_saved),
             time: backend::tokens::now(),
-            narrowed_policies: narrowed.map(|it| it.id.clone()).collect(),
+            ..RestorePlan::default()
         };
-        let (mut restored, mut revoked) = snapshot.rehearse(live, &plan);
-        if self.settings.enabled {
-            let before = Access::new(live, &self.settings);
-            let caller = Access::new(&restored, &self.settings).caller(&self.token);
-            if !caller.is_some_and(|it| it.allows(Resource::Acl, "", AccessLevel::Write)) {
-                let own = before.caller(&self.token).map(|it| it.accessor().to_owned());
-                plan.kept_tokens.extend(own);
-                restored = snapshot.rehearse(live, &plan).0;
-                // The snapshot of another cluster may have revoked the token.
-                if restored.acl_token_by_secret(&self.token).is_none() {
-                    plan.kept_tokens.clear();
-                }
-            }
-            let after = Access::new(&restored, &self.settings);
-            let lockout = || Lockout::find(&before, &after, &self.agent_tokens);
-            match self.options.agent_tokens {
-                AgentTokens::Require => lockout().refuse()?,
-                AgentTokens::Keep => plan.kept_tokens.extend(lockout().into_tokens()),
-                AgentTokens::Drop => {}
-            }
+        let revived_objects = self.selected(live, snapshot, &plan)?;
+        plan.revived = revived_objects.iter().map(ReportedObject::selector).collect();
+        server::restore::retain_edits(&mut plan, live, snapshot, &self.settings)?;
+        let mut unreported = self.keep_tokens(&mut plan, live, snapshot)?;
+        let (restored, revoked) = snapshot.rehearse(live, &plan);
+        let blocked = Vec::from_iter(revoked.iter().filter(|it| it.is_among(&plan.revived)));
+        if !blocked.is_empty() {
+            return Err(refusal(&format!(
+                "{} cannot be revived alone, because of its auth method, a deny rule that it would \
+                 lose, or a kept object that needs its current version: revive those objects too",
+                named(blocked)
+            )));
+        }
+        if plan.level() > live.level() {
+            self.lower_level(&mut plan, live, snapshot, &revoked)?;
         }
         let revoked_count = revoked.len();
+        let (mut revoked_settings, mut revoked): (Vec<_>, Vec<_>) =
+            revoked.into_iter().partition(|it| it.kind.is_setting());
         revoked.truncate(REPORTED_MAX);
+        revoked_settings.truncate(REPORTED_MAX);
+        unreported.truncate(UNREPORTED_MAX);
         let kept = plan.kept_tokens.iter().filter_map(|it| live.reported_token(it));
         let report = RestoreReport {
             revoked,
+            revoked_settings,
             revoked_count,
             revived: plan.revives && revoked_count > 0,
+            revived_objects,
             kept: kept.take(REPORTED_MAX).collect(),
+            unreported,
             standby: restored.standby().is_some(),
+            dry_run: self.selection.is_dry_run,
         };
         Ok((plan, report))
+    }
+
+    /// Returns the objects that the caller has selected among those that would stay revoked.
+    fn selected(
+        &self,
+        live: &View,
+        snapshot: &Snapshot,
+        plan: &RestorePlan,
+    ) -> Result<Vec<ReportedObject>, RequestError> {
+        let selectors = &self.selection.revived;
+        if selectors.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut plan = plan.clone();
+        server::restore::retain_edits(&mut plan, live, snapshot, &self.settings)?;
+        let mut objects = snapshot.rehearse(live, &plan).1;
+        objects.retain(|it| it.is_among(selectors));
+        let is_known =
+            |selector| objects.iter().any(|it| it.is_among(std::slice::from_ref(selector)));
+        match selectors.iter().find(|it| !is_known(*it)) {
+            Some(unknown) => Err(refusal(&format!(
+                "{unknown:?} is not among the objects that stay revoked or restricted: write \
+                 KIND/ID of an object that -dry-run (?dry-run) lists"
+            ))),
+            None => Ok(objects),
+        }
+    }
+
+    /// Adapts a plan to servers that cannot retain edits, if that brings back no access silently.
+    fn lower_level(
+        &self,
+        plan: &mut RestorePlan,
+        live: &View,
+        snapshot: &Snapshot,
+        revoked: &[ReportedObject],
+    ) -> Result<(), RequestError> {
+        plan.retained.clear();
+        if plan.revives {
+            return Ok(());
+        }
+        let known = snapshot.rehearse(live, plan).1;
+        let known =
+            std::collections::BTreeSet::from_iter(known.iter().map(ReportedObject::selector));
+        let cause = match named(revoked.iter().filter(|it| !known.contains(&it.selector()))) {
+            _ if !self.selection.revived.is_empty() => {
+                "single objects cannot be revived".to_owned()
+            }
+            lost if lost.is_empty() => return Ok(()),
+            lost => format!("the restore would undo restrictions, such as those of {lost}"),
+        };
+        Err(refusal(&format!(
+            "not all servers have feature level {}, so {cause}: finish the upgrade, or pass -revive \
+             (?revive) to bring back all revoked access",
+            Level::RETAINED_EDITS
+        )))
+    }
+
+    /// Adds the tokens of the caller and of the agents to a plan. Returns the agents and
+    /// datacenters whose tokens had to be guessed.
+    fn keep_tokens(
+        &self,
+        plan: &mut RestorePlan,
+        live: &View,
+        snapshot: &Snapshot,
+    ) -> Result<Vec<String>, RequestError> {
+        if !self.settings.enabled {
+            return Ok(Vec::new());
+        }
+        let mut restored = snapshot.rehearse(live, plan).0;
+        let before = Access::new(live, &self.settings);
+        let caller = Access::new(&restored, &self.settings).caller(&self.token);
+        if !caller.is_some_and(|it| it.allows(Resource::Acl, "", AccessLevel::Write)) {
+            let own = before.caller(&self.token).map(|it| it.accessor().to_owned());
+            plan.kept_tokens.extend(own);
+            restored = snapshot.rehearse(live, plan).0;
+            // The snapshot of another cluster may have revoked the token.
+            if restored.acl_token_by_secret(&self.token).is_none() {
+                plan.kept_tokens.clear();
+            }
+        }
+        let after = Access::new(&restored, &self.settings);
+        let seen = self.agent_tokens.all();
+        let holdings = Holdings::of(live, &seen);
+        let lockout = || Lockout::find(&before, &after, &seen, &holdings);
+        match self.options.agent_tokens {
+            AgentTokens::Require => lockout().refuse().map(|()| Vec::new()),
+            AgentTokens::Keep => {
+                let mut tokens = lockout().into_tokens();
+                tokens.extend(agents::needed(&before, &after, &holdings, &self.remote_tokens));
+                tokens.retain(|it| !plan.kept_tokens.contains(it));
+                plan.kept_tokens.extend(tokens);
+                let datacenters = self.remote_tokens.iter().filter(|(_, it)| !it.is_complete);
+                let datacenters = datacenters.map(|(name, _)| format!("datacenter {name}"));
+                Ok(datacenters.chain(holdings.unreported.iter().map(|it| it.to_string())).collect())
+            }
+            AgentTokens::Drop => Ok(Vec::new()),
+        }
     }
 }
 
@@ -130,26 +242,70 @@ impl Server {
     pub(crate) fn planner(&self, token: Token, options: RestoreOptions) -> Planner {
         Planner {
             options,
+            selection: RestoreSelection::default(),
             token,
             settings: self.guard.settings().clone(),
-            agent_tokens: self.restores.agent_tokens.all(),
+            agent_tokens: Arc::clone(&self.restores.agent_tokens),
+            remote_tokens: Vec::new(),
             servers: self.raft.configuration().servers,
         }
+    }
+
+    /// Asks the secondary datacenters for the tokens of their agents, which may be global ones.
+    async fn remote_tokens(&self, token: &Token) -> Vec<(String, UsedTokens)> {
+        if !self.guard.settings().enabled || self.replicator().primary.is_some() {
+            return Vec::new();
+        }
+        let others = self.datacenters().names().into_iter().filter(|it| it != self.datacenter());
+        let asked = others.map(|datacenter| async move {
+            let (request, decoder) =
+                operation::used_tokens().into_request(&datacenter, token.clone());
+            let call = self.datacenters().call(&request, Method::Across);
+            let response = tokio::time::timeout(REMOTE_TIMEOUT, call).await.ok();
+            let used = response.and_then(|it| it.and_then(|it| decoder.decode(it)).ok());
+            (datacenter, used.unwrap_or_default())
+        });
+        futures::future::join_all(Vec::from_iter(asked)).await
+    }
+
+    async fn begin_with(
+        &self,
+        token: &Token,
+        options: RestoreOptions,
+        selection: RestoreSelection,
+    ) -> Result<Response, ProposeError> {
+        let mut planner = Planner { selection, ..self.planner(token.clone(), options) };
+        if options.agent_tokens == AgentTokens::Keep {
+            planner.remote_tokens = self.remote_tokens(token).await;
+        }
+        self.begin_restore(token, planner).map_err(ProposeError::Failed)
     }
 
     /// Executes a request that is already authorized.
     pub(crate) async fn handle_restore(
         &self,
         token: &Token,
-        request: RestoreRequest,
+        request: &RestoreRequest,
     ) -> Result<Response, ProposeError> {
         match request {
             RestoreRequest::Begin(options) => {
-                self.begin_restore(token, options).map_err(ProposeError::Failed)
+                self.begin_with(token, *options, RestoreSelection::default()).await
+            }
+            RestoreRequest::BeginWith(options, selection) => {
+                self.begin_with(token, *options, RestoreSelection::clone(selection)).await
+            }
+            RestoreRequest::HoldTokens(held) => {
+                self.restores.agent_tokens.hold(held);
+                Ok(Response::Done)
+            }
+            RestoreRequest::UsedTokens => {
+                self.raft.ready_to_read(Consistency::Default).await?;
+                let (view, seen) = (self.raft.reader().view(), self.restores.agent_tokens.all());
+                Ok(Response::UsedTokens(Box::new(Holdings::of(&view, &seen).used())))
             }
             RestoreRequest::Report { transfer } => {
                 let last = self.restores.last.lock().clone();
-                let report = last.filter(|(it, _)| *it == transfer).map(|(_, report)| report);
+                let report = last.filter(|(it, _)| it == transfer).map(|(_, report)| report);
                 Ok(Response::RestoreReport(report.map(Box::new)))
             }
             RestoreRequest::TakeOver => self.take_over("requested").await.map(Response::Written),
