@@ -23,7 +23,7 @@ const SETTINGS: [&str; 4] = [
         tokens { initial_management = "root" default = "root" } }"#,
 ];
 /// Reads of the replicated state.
-const REPLICATED: [&str; 12] = [
+const REPLICATED: [&str; 13] = [
     "kv/?recurse",
     "catalog/node/outside",
     "health/node/outside",
@@ -32,6 +32,7 @@ const REPLICATED: [&str; 12] = [
     "acl/policy/name/reader",
     "acl/role/name/readers",
     "acl/token/self?token=5ec7e700-0000-4000-8000-000000000001",
+    "config/mesh/mesh",
     "config/service-defaults/db",
     "config/service-intentions/db",
     "connect/ca/roots",
@@ -136,7 +137,11 @@ fn create(dir: &Path) {
     agent.terminate();
     agent.restart();
     agent.wait_for_leader();
-    restore(&agent, &save(&agent));
+    // The plan of this restore keeps the restriction.
+    let unrestricted = save(&agent);
+    let mesh = json!({"Kind": "mesh", "TransparentProxy": {"MeshDestinationsOnly": true}});
+    agent.put_with_retry("/v1/config", &mesh.to_string());
+    restore(&agent, &unrestricted);
     agent.put_with_retry("/v1/kv/only-in-the-log", "x");
     let token = fencing_token(&agent, "locked-in-the-log");
     let reads = REPLICATED
