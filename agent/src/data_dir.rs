@@ -19,7 +19,7 @@ const FILE: &str = "layout.json";
 
 /// Names, without their extensions, of the agent's files and directories. Consul's names are
 /// included.
-const OWN_NAMES: [&str; 12] = [
+const OWN_NAMES: [&str; 14] = [
     "acl-tokens",
     "auto-config",
     "auto-encrypt",
@@ -28,10 +28,12 @@ const OWN_NAMES: [&str; 12] = [
     "history",
     "layout",
     "node-id",
+    "ports",
     "raft",
     "serf",
     "servers",
     "services",
+    stored_file::SPARE,
 ];
 
 /// Permissions of the group and of others.

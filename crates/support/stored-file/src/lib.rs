@@ -5,17 +5,21 @@
 //! with a checksum, in a `copies` directory next to it. The copy is removed before the file changes
 //! and written afterwards, so that it can be missing after a crash, but never outdated.
 //!
-//! [`LogFile`] is for append-only files.
+//! A [`Batch`] changes several files together. [`LogFile`] is for append-only files.
 
+mod batch;
 mod log_file;
+mod spare;
 
 use std::fmt;
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
+pub use batch::Batch;
 pub use log_file::LogFile;
+pub use spare::{SPARE, Spare};
 
 /// Name of the folder with the copies.
 pub const COPIES: &str = "copies";
@@ -108,18 +112,11 @@ impl fmt::Display for Finding {
 /// Writes a file atomically and durably, and then its copy. Only the owner can read them.
 ///
 /// # Errors
-/// Returns an error if the file cannot be written. It then has the old or the new content.
+/// See [`Batch::commit`].
 pub fn write(path: &Path, content: &[u8]) -> Result<(), FileError> {
-    let beside = with_suffix(path, TEMPORARY);
-    let mut file = create_private(&beside).map_err(FileError::new("create", &beside))?;
-    file.write_all(content)
-        .and_then(|()| file.sync_all())
-        .map_err(FileError::new("write", &beside))?;
-    remove_durably(&copy_of(path))?;
-    fs::rename(&beside, path).map_err(FileError::new("replace", path))?;
-    sync_dir_of(path)?;
-    write_copy(path, content);
-    Ok(())
+    let mut batch = Batch::default();
+    batch.write(path.to_owned(), content.to_vec());
+    batch.commit()
 }
 
 /// State of a replaced file after a power failure.
@@ -131,19 +128,38 @@ pub enum Durability {
     Unsynced,
 }
 
-/// Replaces a file that has no copy. Readers see the old or the new content, and must be its owner.
+/// Replaces a file that has no copy. Only its owner can read it.
+///
+/// If no second file can be written, as on a full disk, an unsynced file is overwritten in place.
+/// Otherwise, its old content would count after the next start.
 ///
 /// # Errors
 /// Returns an error if the file cannot be written. It then has the old or the new content.
 pub fn replace(path: &Path, content: &[u8], durability: Durability) -> Result<(), FileError> {
     let beside = with_suffix(path, TEMPORARY);
     let syncs = durability == Durability::Synced;
-    let mut file = create_private(&beside).map_err(FileError::new("create", &beside))?;
-    file.write_all(content)
-        .and_then(|()| if syncs { file.sync_all() } else { Ok(()) })
-        .map_err(FileError::new("write", &beside))?;
+    let written = create_private(&beside).and_then(|mut file| {
+        file.write_all(content)?;
+        if syncs { file.sync_all() } else { Ok(()) }
+    });
+    if let Err(cause) = written {
+        // The file may not exist.
+        let _ = fs::remove_file(&beside);
+        let is_overwritten = !syncs && overwrite(path, content).is_ok();
+        return if is_overwritten { Ok(()) } else { Err(FileError::new("write", &beside)(cause)) };
+    }
     fs::rename(&beside, path).map_err(FileError::new("replace", path))?;
     if syncs { sync_dir_of(path) } else { Ok(()) }
+}
+
+/// Overwrites a file, unless the content exceeds the blocks that it has.
+fn overwrite(path: &Path, content: &[u8]) -> io::Result<()> {
+    let mut file = File::options().write(true).open(path)?;
+    if content.len() as u64 > file.metadata()?.blocks() * 512 {
+        return Err(io::ErrorKind::StorageFull.into());
+    }
+    file.write_all(content)?;
+    file.set_len(content.len() as u64)
 }
 
 /// Durably removes a file and its copy, if they exist.
