@@ -178,8 +178,7 @@ impl PoolState {
         let file = self.keyring_file.lock().await;
         let result = match file.clone() {
             Some(path) => {
-                // Write the latest keys, including keys from concurrent changes.
-                let keys = self.read(GossipCore::keys);
+                let keys = self.lock().core.keys_after(change);
                 let written =
                     tokio::task::spawn_blocking(move || keyring_file::write(&path, &keys)).await;
                 match written {
@@ -190,11 +189,12 @@ impl PoolState {
             }
             None => Ok(()),
         };
-        drop(file);
         if let Err(error) = &result {
             tracing::error!(%error, "cannot store the changed gossip keys");
         }
         self.write(|inner, now| inner.core.keys_stored(now, change, result));
+        // The next change must start from the result of this one.
+        drop(file);
     }
 
     /// Runs the timers. Returns the messages to send and the time of the next call.

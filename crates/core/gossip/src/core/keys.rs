@@ -1,13 +1,38 @@
 //! Key operations requested by members through queries: install, use, remove and list. A change is
-//! acknowledged after the caller has stored it, so that it survives a restart.
+//! applied and acknowledged after the caller has stored it, so that a restart never undoes it.
 
 use super::pending::KeyChange;
 use super::{GossipCore, Output};
+use crate::keyring::{KeyError, Keyring};
 use crate::limits::{KEY_CHANGES_MAX, QUERY_RESPONSE_BYTES_MAX};
 use crate::time::Time;
 use crate::wire::serf::{Query, QueryResponse, SerfMessage};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+
+/// Change of the keys that is not stored yet.
+pub(super) struct PendingKeyChange {
+    query: Query,
+    verb: String,
+    key: Vec<u8>,
+}
+
+impl PendingKeyChange {
+    fn apply(&self, ring: &mut Keyring) -> Result<(), KeyError> {
+        match self.verb.as_str() {
+            "install-key" => ring.install(&self.key),
+            "use-key" => ring.make_primary(&self.key),
+            _ => ring.remove(&self.key),
+        }
+    }
+}
+
+/// Hides the key, which is a secret.
+impl std::fmt::Debug for PendingKeyChange {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.verb)
+    }
+}
 
 impl GossipCore {
     /// Handles `install-key`, `use-key`, `remove-key` and `list-keys`.
@@ -27,16 +52,10 @@ impl GossipCore {
             Ok(SerfMessage::KeyRequest { key }) => key,
             _ => return self.answer(query, 0, outcome(Some("the key request is unreadable"))),
         };
-        let ring = &mut encryption.keyring;
-        let changed = match verb {
-            "install-key" => ring.install(&key),
-            "use-key" => ring.make_primary(&key),
-            _ => ring.remove(&key),
-        };
-        if let Err(error) = changed {
+        let pending = PendingKeyChange { query: query.clone(), verb: verb.to_owned(), key };
+        if let Err(error) = pending.apply(&mut encryption.keyring.fork()) {
             return self.answer(query, 0, outcome(Some(&error.to_string())));
         }
-        tracing::info!(verb, requester = query.source, "the gossip keyring was changed");
         if self.key_changes.len() >= KEY_CHANGES_MAX {
             return self.answer(
                 query,
@@ -46,16 +65,37 @@ impl GossipCore {
         }
         self.next_key_change += 1;
         let change = KeyChange(self.next_key_change);
-        self.key_changes.insert(change, query.clone());
+        self.key_changes.insert(change, pending);
         self.out.push(Output::StoreKeys { change });
     }
 
-    /// Reports the result of storing the keys for [`Output::StoreKeys`].
+    /// Returns the keys to store for [`Output::StoreKeys`]: the current ones, with the change
+    /// unless another change has made it invalid since.
+    pub fn keys_after(&mut self, change: KeyChange) -> Vec<Vec<u8>> {
+        let changed = self.encryption.as_mut().and_then(|encryption| {
+            let mut ring = encryption.keyring.fork();
+            self.key_changes.get(&change)?.apply(&mut ring).ok()?;
+            Some(ring.keys())
+        });
+        changed.unwrap_or_else(|| self.keys())
+    }
+
+    /// Reports the result of storing the keys for [`Output::StoreKeys`], and applies the change if
+    /// they are stored.
     pub fn keys_stored(&mut self, now: Time, change: KeyChange, result: Result<(), String>) {
         self.now = now;
-        if let Some(query) = self.key_changes.remove(&change) {
-            self.answer(&query, 0, outcome(result.err().as_deref()));
+        let Some((pending, encryption)) =
+            self.key_changes.remove(&change).zip(self.encryption.as_mut())
+        else {
+            return;
+        };
+        let result = result
+            .and_then(|()| pending.apply(&mut encryption.keyring).map_err(|it| it.to_string()));
+        if result.is_ok() {
+            let (verb, requester) = (pending.verb.as_str(), pending.query.source.as_str());
+            tracing::info!(verb, requester, "the gossip keyring was changed");
         }
+        self.answer(&pending.query, 0, outcome(result.err().as_deref()));
     }
 
     /// Returns the encryption keys of this node, primary key first. Empty if encryption is

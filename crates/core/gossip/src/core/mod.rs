@@ -53,7 +53,7 @@ use crate::member::{Member, PoolEvent, Status};
 use crate::statistics::Statistics;
 use crate::time::Time;
 use crate::timing::Timing;
-use crate::wire::serf::{Query, SerfMessage, UserEvent};
+use crate::wire::serf::{SerfMessage, UserEvent};
 use crate::wire::swim::Message;
 use crate::wire::tags::Tags;
 use crate::wire::{WireError, packet};
@@ -122,8 +122,8 @@ pub enum Output {
         /// Responses.
         responses: QueryResponses,
     },
-    /// Store the keys returned by [`GossipCore::keys`] for the next start, then call
-    /// [`GossipCore::keys_stored`].
+    /// Store the keys returned by [`GossipCore::keys_after`] for the next start, then call
+    /// [`GossipCore::keys_stored`]. Finish one change before the next one.
     StoreKeys {
         /// Identifier to pass to [`GossipCore::keys_stored`].
         change: KeyChange,
@@ -251,7 +251,7 @@ pub struct GossipCore {
     /// Networks whose nodes are accepted; empty accepts all.
     networks: Vec<RangeInclusive<IpAddr>>,
     encryption: Option<Encryption>,
-    key_changes: BTreeMap<KeyChange, Query>,
+    key_changes: BTreeMap<KeyChange, keys::PendingKeyChange>,
     next_key_change: u64,
     /// Recent problems with other nodes, the oldest first.
     problems: Vec<Problem>,
