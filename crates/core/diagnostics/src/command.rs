@@ -217,7 +217,7 @@ async fn add_hints<A: Api>(
     let verdicts = verdicts(api, service, &options).await?;
     let rows = rows(api, service, &verdicts, &options).await?;
     let adviser = Adviser { api, options: &options, now };
-    let mut hints = adviser.on_lookup(service, tag, !rows.is_empty()).await;
+    let mut hints = adviser.on_lookup(service, tag, &rows).await;
     if hints.iter().any(|it| it.kind == HintKind::Name) {
         explanation.notes.retain(|note| note != NO_INSTANCES);
     }
@@ -272,7 +272,7 @@ async fn health<A: Api>(
         report.hints.extend(adviser.on_changes(service, &verdicts, &rows).await);
     }
     if verdicts.is_empty() {
-        report.hints.extend(adviser.on_lookup(service, "", false).await);
+        report.hints.extend(adviser.on_lookup(service, "", &[]).await);
         report.notes.push(NO_INSTANCES);
     }
     if !has_leader {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fmt;
 
-use model::HealthCheck;
+use model::{CheckServiceNode, HealthCheck, same_name};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use verdict::{InstanceKey, OutdatedInstance};
@@ -121,6 +121,16 @@ impl Exclusion {
         Self { kind, detail: detail.into() }
     }
 
+    /// Describes an instance that lacks a tag, with the check that withholds it, if one does.
+    #[must_use]
+    pub fn of_tag(row: &CheckServiceNode, tag: &str) -> Self {
+        let cause = withholding_check(row, tag).map(|it| format!(", because {it}"));
+        Self::new(
+            ExclusionKind::Tag,
+            format!("it lacks the tag {tag:?}{}", cause.unwrap_or_default()),
+        )
+    }
+
     /// Describes a check that excludes its instance.
     #[must_use]
     pub fn of_check(check: &HealthCheck) -> Self {
@@ -141,6 +151,18 @@ impl Exclusion {
         let status = check.status.as_str();
         Self::new(kind, format!("check {name} of the {owner} is {status}{setting}: {output}"))
     }
+}
+
+/// Describes the check of an instance that withholds a tag (`TagWhilePassing`). The catalog has such
+/// a check as passing; only the start of its output, which the agent writes, shows its purpose.
+pub(crate) fn withholding_check(row: &CheckServiceNode, tag: &str) -> Option<String> {
+    let start = format!("Tag {tag:?} is absent");
+    row.checks.iter().filter(|check| !check.service_id.is_empty()).find_map(|check| {
+        let (head, result) = check.output.split_at_checked(start.len())?;
+        let name = if check.name.is_empty() { &*check.check_id } else { &check.name };
+        let result = shown_output(result.trim_start_matches([':', ' ']));
+        same_name(head, &start).then(|| format!("check {name} does not pass: {result}"))
+    })
 }
 
 impl DnsExplanation {

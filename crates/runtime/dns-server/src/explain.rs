@@ -364,7 +364,7 @@ impl Explainer<'_> {
             let mut found = Vec::from_iter(hidden(readable.as_ref().map(|it| it.contains(row))));
             found.extend(failing_checks(row, only_passing));
             if let Some(tag) = tag.filter(|_| !tagged.contains(row)) {
-                found.push(Exclusion::new(Kind::Tag, format!("it lacks the tag {tag:?}")));
+                found.push(Exclusion::of_tag(row, tag));
             }
             if let Some(port) = port.filter(|port| answer::with_port(alone, port).is_empty()) {
                 found.push(Exclusion::new(Kind::Port, format!("it has no port named {port:?}")));

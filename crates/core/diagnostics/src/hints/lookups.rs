@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use model::same_name;
+use model::{CheckServiceNode, same_name};
 
 use super::{Hint, HintKind};
+use crate::dns::withholding_check;
 use crate::text::list;
 
 /// Tags of the services that the caller can read, by name.
@@ -40,7 +41,8 @@ pub(super) fn hint(service: &str, tag: &str, names: &Names) -> Option<Hint> {
                 format!("the tags {}", list(tags))
             };
             let cause = format!("DNS reads {tag:?} as a tag, and {service} has {known}.");
-            lookup(cause, "Omit the tag, or add it to the registration.")
+            // Without a tag such as `primary`, writes would reach a standby.
+            lookup(cause, "Correct the tag in the lookup, or find out why no instance has it.")
         }
         None => {
             find(tag)?;
@@ -48,6 +50,21 @@ pub(super) fn hint(service: &str, tag: &str, names: &Names) -> Option<Hint> {
             lookup(cause, "The order is TAG.NAME.service.DATACENTER.consul.")
         }
     }
+}
+
+/// Returns a hint for a tag that follows checks, if none of the instances has it.
+pub(super) fn withheld(service: &str, tag: &str, rows: &[CheckServiceNode]) -> Option<Hint> {
+    if rows.iter().flat_map(|it| &it.service.tags).any(|it| same_name(it, tag)) {
+        return None;
+    }
+    let (row, check) = rows.iter().find_map(|it| Some((it, withholding_check(it, tag)?)))?;
+    let cause = format!(
+        "The tag {tag:?} follows a check, and no instance has it. For {} on {}, {check}",
+        row.service.id, row.node.node
+    );
+    let remedy = "Keep the tag in the lookup, and find out why the check fails on the instance \
+                  that should have this role.";
+    Some(Hint::new(HintKind::Lookup, service, cause, remedy))
 }
 
 /// Returns a hint with the services whose names resemble one that does not exist.

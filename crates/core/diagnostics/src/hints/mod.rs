@@ -103,9 +103,19 @@ impl<A: Api> Adviser<'_, A> {
     }
 
     /// Returns the hints for a lookup of a service with a tag, which can be empty.
-    pub async fn on_lookup(&self, service: &str, tag: &str, has_instances: bool) -> Vec<Hint> {
+    /// `rows` has its instances.
+    pub async fn on_lookup(
+        &self,
+        service: &str,
+        tag: &str,
+        rows: &[CheckServiceNode],
+    ) -> Vec<Hint> {
+        let has_instances = !rows.is_empty();
         if has_instances && tag.is_empty() {
             return Vec::new();
+        }
+        if let Some(hint) = self.on_withheld_tag(service, tag, rows).await {
+            return vec![hint];
         }
         let Some(names) = self.names("").await else { return Vec::new() };
         let mut hints = Vec::from_iter(lookups::hint(service, tag, &names));
@@ -126,6 +136,23 @@ impl<A: Api> Adviser<'_, A> {
             hints.push(Hint::new(HintKind::Lookup, service, cause, remedy));
         }
         hints
+    }
+
+    /// Returns a hint if checks withhold a tag. A sidecar follows the checks of its service.
+    async fn on_withheld_tag(
+        &self,
+        service: &str,
+        tag: &str,
+        rows: &[CheckServiceNode],
+    ) -> Option<Hint> {
+        if let Some(hint) = lookups::withheld(service, tag, rows) {
+            return Some(hint);
+        }
+        let behind = &rows.iter().find(|it| *it.service.service == *service)?.service.proxy;
+        let behind = Some(&behind.destination_service_name).filter(|it| !it.is_empty())?;
+        let target = format!("/v1/health/service/{}?{}", encoded(behind), self.options);
+        let rows: Vec<CheckServiceNode> = read(self.api, &target).await.ok()?;
+        lookups::withheld(service, tag, &rows)
     }
 
     /// Returns the names and tags of the services with an instance that matches a filter.
