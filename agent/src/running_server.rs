@@ -214,6 +214,7 @@ impl RunningServer {
             trailing_logs: config.raft_trailing_logs,
         });
         self.local.set_team_share(config.limits.team_share_percent);
+        self.local.schedule().set_output_bytes_max(crate::sharing::output_bytes_max(config));
         self.kv_history.send_replace(kv_history_limits(config));
         self.entries.send_replace(config.connect.bootstrap_entries.clone());
     }

@@ -23,13 +23,14 @@ pub(crate) fn schedule(config: &Config) -> Schedule {
         targets: own.targets.clone(),
         flap_half_life: config.check_flap_half_life,
         output_interval: config.check_update_interval,
-        output_bytes_max: if config.discard_check_output {
-            0
-        } else {
-            config.check_output_max_size
-        },
+        output_bytes_max: output_bytes_max(config),
     };
     Schedule::new(NodeName::new(&config.node_name), settings)
+}
+
+/// Returns the size of the output that the checks of the cluster keep.
+pub(crate) fn output_bytes_max(config: &Config) -> usize {
+    if config.discard_check_output { 0 } else { config.check_output_max_size }
 }
 
 /// Returns the rules for the targets of checks. They live as long as the process.

@@ -79,6 +79,11 @@ impl CheckScheduler {
         }
     }
 
+    /// Uses other settings for the results from now on.
+    pub fn reconfigure(&mut self, settings: Arc<Settings>) {
+        self.settings = settings;
+    }
+
     /// Returns whether it includes the checks of external nodes.
     #[must_use]
     pub fn has_external(&self) -> bool {

@@ -11,6 +11,8 @@ use tokio::sync::{Notify, watch};
 #[derive(Default)]
 pub struct Schedule {
     pub(crate) settings: Arc<Settings>,
+    /// Settings for the check scheduler, if a reload has changed them.
+    reloaded: Mutex<Option<Arc<Settings>>>,
     /// Node name of this server.
     pub(crate) node: NodeName,
     /// Check scheduler with its term, while this server is the leader.
@@ -30,6 +32,15 @@ impl Schedule {
         Self { settings: Arc::new(settings), node, ..Self::default() }
     }
 
+    /// Applies `discard_check_output` after a reload.
+    pub fn set_output_bytes_max(&self, output_bytes_max: usize) {
+        let settings = Arc::new(Settings { output_bytes_max, ..Settings::clone(&self.settings) });
+        *self.reloaded.lock() = Some(Arc::clone(&settings));
+        if let Some((_, scheduler)) = &mut *self.scheduler.lock() {
+            scheduler.reconfigure(settings);
+        }
+    }
+
     /// Runs a function on the check scheduler. A later term starts with a new one, so all TTLs
     /// start again.
     pub(crate) fn with_scheduler<T>(
@@ -39,8 +50,10 @@ impl Schedule {
     ) -> T {
         let mut slot = self.scheduler.lock();
         slot.take_if(|(own, _)| *own < term);
-        let (_, scheduler) =
-            slot.get_or_insert_with(|| (term, CheckScheduler::new(Arc::clone(&self.settings))));
+        let (_, scheduler) = slot.get_or_insert_with(|| {
+            let settings = self.reloaded.lock().clone();
+            (term, CheckScheduler::new(settings.unwrap_or_else(|| Arc::clone(&self.settings))))
+        });
         let result = work(scheduler);
         if scheduler.has_changes() {
             self.changed.notify_one();
