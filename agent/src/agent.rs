@@ -15,7 +15,7 @@ use verdict::reload::ReloadReport;
 
 use crate::auto_config::{self, AutoConfigResult};
 use crate::start::{self, RunningAgent};
-use crate::{metrics, reload_socket};
+use crate::{agent_info, metrics, reload_socket};
 
 /// Timeout for announcing the departure to the other members.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -311,21 +311,21 @@ async fn use_new_settings(
         tracing::warn!(target: "agent::agent", "{warning}");
     }
     // A mistake in a definition, a watch or a certificate must change nothing.
-    let mut definitions = local::Definitions::read(&config.services, &config.checks)?;
+    let definitions = local::Definitions::read(&config.services, &config.checks)?;
     let watches = parts.watches.prepare(config)?;
     parts.tls.reload(&config.tls)?;
+    parts.tokens.configure(config.acl.tokens.clone())?;
     log::set_level(config.log_level.as_str())?;
     parts.rates.configure(&config.limits);
     parts.http_connections.set_max(config.limits.http_max_conns_per_client as usize);
     parts.dns.store(Arc::new(parts.dns.load().reconfigured(config)));
-    parts.tokens.configure(config.acl.tokens.clone());
     metrics::refilter(config);
     if let Some(server) = &parts.server {
         server.reconfigure(config);
     }
     parts.local.reconfigure(&config.node_meta, config.discard_check_output);
     parts.local.set_locality(config.locality.clone());
-    definitions.set_default_token(&parts.tokens.file_registration());
+    parts.local.dialers().reload(agent_info::check_tls(&config.tls));
     parts.local.reload(&definitions.services, &definitions.checks).await?;
     parts.watches.replace(watches);
     for setting in settings.loaded.changed(new).filter(|it| it.reloadable) {

@@ -72,18 +72,19 @@ pub(crate) fn local_settings(config: &Config, id: &NodeId, tokens: Arc<Tokens>) 
         tracks_owners: config.track_service_owners,
         restricted_reach: Reach::Within(crate::sharing::targets(config)),
         restricts_remote_checks: config.agentless.restricts_remote_checks,
-        check_tls: if config.tls.for_checks {
-            TlsSettings {
-                ca_file: config.tls.internal_rpc.ca_file.clone(),
-                ca_path: config.tls.internal_rpc.ca_path.clone(),
-                cert_file: config.tls.internal_rpc.cert_file.clone(),
-                key_file: config.tls.internal_rpc.key_file.clone(),
-                server_name: config.tls.server_name.clone(),
-                ..TlsSettings::default()
-            }
-        } else {
-            TlsSettings::default()
-        },
+        check_tls: config.tls.for_checks.then(|| check_tls(&config.tls)),
+    }
+}
+
+/// Returns the agent's certificates for checks over TLS.
+pub(crate) fn check_tls(tls: &config::Tls) -> TlsSettings {
+    TlsSettings {
+        ca_file: tls.internal_rpc.ca_file.clone(),
+        ca_path: tls.internal_rpc.ca_path.clone(),
+        cert_file: tls.internal_rpc.cert_file.clone(),
+        key_file: tls.internal_rpc.key_file.clone(),
+        server_name: tls.server_name.clone(),
+        ..TlsSettings::default()
     }
 }
 

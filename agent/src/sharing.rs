@@ -49,8 +49,7 @@ pub(crate) fn start(
     let settings = RunnerSettings {
         node: NodeName::new(&config.node_name),
         takes_external: config.agentless.runs_external_checks,
-        targets,
-        tls: local.settings().check_tls.clone(),
+        dialers: Arc::clone(local.dialers()),
     };
     let reporter = Arc::clone(&server);
     let exchange: cluster_runner::Exchange = Box::new(move |report| {

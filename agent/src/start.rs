@@ -216,7 +216,7 @@ pub(crate) async fn start(
     let (state, dns) = start_interfaces(&config, &tasks, &tokens, &backend, interfaces)?;
     tasks.spawn(serve_consul_clients(&config, &state, server.as_ref(), &tls, of_consul));
     tasks.spawn(tls.clone().follow_files(rpc::tls::POLL_INTERVAL));
-    let watches = WatchRunner::run(&config)?;
+    let watches = WatchRunner::run(&config, &tokens)?;
     watches.report_tokens(&tasks, &lan, &backend, &local);
     let joined = join_others(&config, &tasks, &lan, wan.as_ref(), &local);
     Ok(RunningAgent {
@@ -440,8 +440,9 @@ pub struct WatchRunner {
 
 impl WatchRunner {
     /// Starts the watches of a configuration.
-    fn run(config: &Arc<Config>) -> Result<Self> {
-        let watches = Watches::new(Arc::new(CheckTls::new(TlsSettings::default())));
+    fn run(config: &Arc<Config>, tokens: &Tokens) -> Result<Self> {
+        let watches =
+            Watches::new(Arc::new(CheckTls::new(TlsSettings::default())), tokens.changes());
         let runner = Self { watches: Arc::new(watches), initial: Arc::clone(config) };
         runner.replace(runner.prepare(config)?);
         Ok(runner)
@@ -512,9 +513,7 @@ async fn start_registrations(
     settings: local::LocalSettings,
     affinity: Option<Arc<ClusterAffinity>>,
 ) -> Result<Arc<LocalAgent>> {
-    let mut definitions = Definitions::read(&config.services, &config.checks)?;
-    definitions.set_default_token(&settings.tokens.file_registration());
-    let Definitions { services, checks } = definitions;
+    let Definitions { services, checks } = Definitions::read(&config.services, &config.checks)?;
     let backend = backend.clone();
     let pool = lan.clone();
     let call: local::ServerCall = Arc::new(move |request| {

@@ -10,6 +10,8 @@ use model::{Timestamp, Token};
 use parking_lot::{Mutex, RwLock};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use stored_file::{Batch, Spare};
+use tokio::sync::watch;
 
 /// Purpose of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -132,6 +134,7 @@ pub struct Tokens {
     inner: RwLock<Inner>,
     /// Path of the token file. The lock is held during writes, which serializes them.
     file: Mutex<Option<PathBuf>>,
+    changes: watch::Sender<()>,
 }
 
 impl Tokens {
@@ -162,10 +165,16 @@ impl Tokens {
                 *set.slot(kind) = None;
             }
         }
-        let tokens =
-            Self { inner: RwLock::new(Inner { set, ..Inner::default() }), file: Mutex::new(file) };
-        tokens.configure(configured);
-        Ok(tokens)
+        let found = set.clone();
+        set.yield_to(&configured);
+        if set != found
+            && let Err(error) = persist(file.as_deref(), &set)
+        {
+            // The next start compares the same digests, and has the same result.
+            tracing::warn!(target: "agent::acl", %error, "cannot update the persisted tokens");
+        }
+        let inner = RwLock::new(Inner { configured, set, replaced: None });
+        Ok(Self { inner, file: Mutex::new(file), changes: watch::Sender::default() })
     }
 
     fn get(&self, kind: Kind) -> Token {
@@ -190,6 +199,30 @@ impl Tokens {
     #[must_use]
     pub fn default_token(&self) -> Token {
         self.get(Kind::Default)
+    }
+
+    /// Returns whether a token is the default token, or a configured one that the API has replaced.
+    #[must_use]
+    pub fn was_default(&self, token: &Token) -> bool {
+        let inner = self.inner.read();
+        !token.secret().is_empty()
+            && (inner.set.default.as_ref() == Some(token)
+                || inner.configured.default == *token
+                || inner.set.superseded.get("default") == Some(&digest(token)))
+    }
+
+    /// Returns a receiver that is notified when a token was set, or has changed with a reload.
+    #[must_use]
+    pub fn changes(&self) -> watch::Receiver<()> {
+        self.changes.subscribe()
+    }
+
+    /// Waits until `used` is no longer the default token. A stream that took the default token must
+    /// end then. Never returns for `None`.
+    pub async fn default_replaced(&self, used: Option<Token>) {
+        let Some(used) = used else { return std::future::pending().await };
+        // The sender lives as long as `self`.
+        drop(self.changes().wait_for(|()| self.default_token() != used).await);
     }
 
     /// Returns the token for the agent's internal requests.
@@ -245,34 +278,39 @@ impl Tokens {
         {
             set.superseded.insert((*name).to_owned(), digest(old));
         }
-        if let Some(file) = &*file {
-            write(file, &set)
-                .map_err(|cause| PersistError { path: file.display().to_string(), cause })?;
-        }
+        persist(file.as_deref(), &set)?;
         self.inner.write().set = set;
+        self.changes.send_replace(());
         Ok(())
     }
 
     /// Uses `new` as long as the configured agent token is `old`, also after a reload.
     pub fn replace_agent(&self, old: Token, new: Token) {
         self.inner.write().replaced = Some((old, new));
+        self.changes.send_replace(());
     }
 
     /// Applies the tokens of a new configuration. A changed one replaces the token that was set
     /// over HTTP, and only then does this block on disk I/O.
-    pub fn configure(&self, configured: AclTokens) {
+    ///
+    /// # Errors
+    /// Returns an error if the replaced token cannot be removed from the file, because it could
+    /// return with a restart. No token has changed then.
+    pub fn configure(&self, configured: AclTokens) -> Result<(), PersistError> {
         let file = self.file.lock();
         let mut set = self.inner.read().set.clone();
         set.yield_to(&configured);
-        if set != self.inner.read().set
-            && let Some(path) = &*file
-            && let Err(error) = write(path, &set)
-        {
-            // The next start compares the same digests, and has the same result.
-            tracing::warn!(target: "agent::acl", ?path, %error, "cannot update the persisted tokens");
+        if set != self.inner.read().set {
+            persist(file.as_deref(), &set)?;
         }
-        let inner = &mut *self.inner.write();
+        let mut inner = self.inner.write();
+        let is_changed = by_kind(&inner.configured) != by_kind(&configured);
         (inner.configured, inner.set) = (configured, set);
+        drop(inner);
+        if is_changed {
+            self.changes.send_replace(());
+        }
+        Ok(())
     }
 }
 
@@ -288,10 +326,17 @@ fn by_kind(tokens: &AclTokens) -> [(Kind, &'static str, &Token); 6] {
     ]
 }
 
-/// Writes a file that only the owner can read. It is written to a temporary file first and then
-/// renamed.
+fn persist(file: Option<&Path>, set: &StoredTokens) -> Result<(), PersistError> {
+    let Some(file) = file else { return Ok(()) };
+    write(file, set).map_err(|cause| PersistError { path: file.display().to_string(), cause })
+}
+
+/// Replaces a file in the root of the data directory, which only the owner can read. A full disk
+/// does not prevent that while spare files are left.
 pub fn write(file: &Path, stored: &impl Serialize) -> std::io::Result<()> {
-    Ok(stored_file::write(file, &serde_json::to_vec(stored)?)?)
+    let mut batch = Batch::default().with_spare(Spare::of(file.parent().unwrap_or(file)));
+    batch.write(file.to_owned(), serde_json::to_vec(stored)?);
+    Ok(batch.commit()?)
 }
 
 /// Reads a file of [`write`], and repairs it first. Returns `None` if it does not exist.
@@ -323,7 +368,7 @@ mod tests {
         let tokens = Tokens::default();
         tokens.replace_agent(Token::new("old"), Token::new("new"));
         for (configured, used) in [("old", "new"), ("own", "own")] {
-            tokens.configure(with(configured));
+            tokens.configure(with(configured)).expect("no file");
             assert_eq!(tokens.agent(), Token::new(used));
         }
     }
@@ -342,11 +387,13 @@ mod tests {
         again.set(Kind::Dns, Token::new("n")).expect("kept");
         assert_eq!(again.dns(), Token::new("n"));
         assert!(again.is_recovery(&Token::new("r")) && !again.is_recovery(&Token::default()));
-        again.configure(AclTokens {
-            agent: Token::new("x"),
-            default: Token::new("y"),
-            ..AclTokens::default()
-        });
+        again
+            .configure(AclTokens {
+                agent: Token::new("x"),
+                default: Token::new("y"),
+                ..AclTokens::default()
+            })
+            .expect("kept");
         assert_eq!((again.default_token(), again.agent()), (Token::new("y"), Token::new("x")));
         assert!(!Tokens::default().is_recovery(&Token::default()));
     }
@@ -396,5 +443,24 @@ mod tests {
         let dir = tempfile::tempdir().expect("a folder");
         std::fs::write(dir.path().join("acl-tokens.json"), "{").expect("written");
         assert!(Tokens::open(AclTokens::default(), Some(dir.path())).is_err());
+    }
+
+    #[test]
+    fn a_reload_that_cannot_drop_a_stored_token_changes_nothing() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let with = |it: &str| AclTokens { default: Token::new(it), ..AclTokens::default() };
+        let tokens = Tokens::open(with("first"), Some(dir.path())).expect("readable");
+        tokens.set(Kind::Default, Token::new("set")).expect("kept");
+        let (changes, obstacle) = (tokens.changes(), dir.path().join("acl-tokens.json.tmp"));
+        std::fs::create_dir(&obstacle).expect("created");
+        tokens.configure(with("first")).expect("nothing to write");
+        tokens.configure(with("second")).expect_err("the file cannot be replaced");
+        assert_eq!(tokens.default_token(), Token::new("set"));
+        assert!(!changes.has_changed().expect("a sender"));
+        std::fs::remove_dir(&obstacle).expect("removed");
+        tokens.configure(with("second")).expect("written");
+        assert!(changes.has_changed().expect("a sender"));
+        let again = Tokens::open(with(""), Some(dir.path())).expect("readable");
+        assert_eq!(again.default_token(), Token::default());
     }
 }

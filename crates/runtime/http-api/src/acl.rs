@@ -541,6 +541,5 @@ pub async fn set_agent_token(call: &mut Call<'_>) -> HttpResult {
     set.map_err(|error| Failure::internal(error.to_string()))?
         .map_err(|error| Failure::internal(error.to_string()))?;
     tracing::info!(target: "agent::agent", kind = name, caller = call.account().flow().to_string(), "Updated agent's ACL token");
-    call.state.agent.local.sync_now();
     Ok(Reply::empty(StatusCode::OK))
 }

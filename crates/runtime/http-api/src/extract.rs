@@ -75,9 +75,12 @@ pub struct Call<'a> {
 
 /// Returns the token of a request; see [`Call::token`].
 pub(crate) fn token_of(state: &HttpState, query: &Query<'_>, headers: &HeaderMap) -> Token {
+    sent_token(query, headers).unwrap_or_else(|| state.acl_resolver.tokens().default_token())
+}
+
+fn sent_token(query: &Query<'_>, headers: &HeaderMap) -> Option<Token> {
     let given = query.get("token").filter(|token| !token.is_empty()).map(Token::new);
-    let given = given.or_else(|| backend::token_header::read(headers));
-    given.unwrap_or_else(|| state.acl_resolver.tokens().default_token())
+    given.or_else(|| backend::token_header::read(headers))
 }
 
 impl Call<'_> {
@@ -104,6 +107,20 @@ impl Call<'_> {
     #[must_use]
     pub fn token(&self) -> Token {
         token_of(self.state, &self.query, self.headers)
+    }
+
+    /// Returns the token that the caller has sent; empty if it has sent none. Anything that outlives
+    /// the request keeps this token, because the default token can change.
+    pub(crate) fn sent_token(&self) -> Token {
+        sent_token(&self.query, self.headers).unwrap_or_default()
+    }
+
+    /// Returns a future that ends when the request runs with a default token that was replaced.
+    pub(crate) fn token_replaced(&self) -> impl Future<Output = ()> + Send + use<> {
+        let resolver = self.state.acl_resolver.clone();
+        let follows = resolver.is_enabled() && sent_token(&self.query, self.headers).is_none();
+        let used = follows.then(|| self.token());
+        async move { resolver.tokens().default_replaced(used).await }
     }
 
     /// Refuses a token that a shell has read from a file in another encoding. The servers would only

@@ -3,7 +3,7 @@
 //! catalog.
 
 use std::ops::RangeInclusive;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -19,14 +19,13 @@ use server::acl::objects::WriteSet;
 use server::operation::Operation;
 use server::request::{Request, RequestError, Response};
 use tokio::sync::{Notify, watch};
-use verdict::hint::Hint;
 
 use super::author::{Author, Grant, LocalNode};
 use super::build::{
-    BuiltCheck, Rules, build_service, build_service_as, build_service_checks,
-    build_standalone_check,
+    Rules, build_service, build_service_as, build_service_checks, build_standalone_check,
 };
-use super::checks::CheckContext;
+use super::checks::{CheckContext, Dialers};
+use super::commit::Registration;
 use super::coverage::Coverage;
 use super::downtime::RestartDeadline;
 use super::error::LocalError;
@@ -40,7 +39,7 @@ use super::probe::Action;
 use super::registry::{Change, CheckEntry, OutputDelay, Registry};
 use super::sidecar;
 use super::spec::{CheckSpec, ServiceSpec, Source, StandaloneCheckSpec};
-use super::store::{Store, StoreError, StoredCheck, StoredCheckState, StoredService};
+use super::store::{Changes, Store, StoreError, StoredCheck, StoredCheckState};
 use crate::check_runner::Runner;
 use crate::checks::{Outcome, output};
 
@@ -65,8 +64,8 @@ pub struct LocalSettings {
     pub sidecar_ports: Option<RangeInclusive<u16>>,
     /// Port range in which proxies expose the endpoints of checks.
     pub expose_ports: RangeInclusive<u16>,
-    /// CA certificates and client certificate for checks over TLS.
-    pub check_tls: TlsSettings,
+    /// CA certificates and client certificate for checks over TLS, if they use the agent's.
+    pub check_tls: Option<TlsSettings>,
     /// Addresses that restricted checks may connect to.
     pub restricted_reach: Reach,
     /// Restrict the checks that callers register from any address but loopback.
@@ -94,7 +93,7 @@ impl Default for LocalSettings {
             tokens: Arc::default(),
             sidecar_ports: None,
             expose_ports: 21_500..=21_755,
-            check_tls: TlsSettings::default(),
+            check_tls: None,
             restricted_reach: Reach::remote(),
             restricts_remote_checks: false,
             deregister_critical_after: Duration::ZERO,
@@ -103,15 +102,6 @@ impl Default for LocalSettings {
             is_first_start: false,
         }
     }
-}
-
-/// Service that is about to be registered.
-struct Registration {
-    service: NodeService,
-    checks: Vec<BuiltCheck>,
-    token: Token,
-    source: Source,
-    is_sidecar: bool,
 }
 
 /// Function that sends a request to the servers.
@@ -134,6 +124,10 @@ pub struct LocalAgent {
     /// Current catalog record of the node.
     node: ArcSwap<Node>,
     discards_output: AtomicBool,
+    /// The agent has withdrawn its tags.
+    pub(super) is_stopping: AtomicBool,
+    /// Held while the chosen ports are written.
+    pub(super) saving_ports: tokio::sync::Mutex<()>,
     pub(super) store: Option<Store>,
     pub(super) restart_deadline: Option<Arc<RestartDeadline>>,
     pub(super) runner: Runner,
@@ -144,6 +138,8 @@ pub struct LocalAgent {
     /// synchronization.
     synced: watch::Sender<Option<u64>>,
     pub(super) sync_report: watch::Sender<verdict::sync::SyncReport>,
+    /// Number of writes that the servers have accepted or refused.
+    pub(super) responses: AtomicU64,
     full_sync: Notify,
     /// Locks by the name of the registration, so that disk and memory stay consistent.
     mutations: KeyedLocks,
@@ -168,6 +164,8 @@ impl LocalAgent {
             ),
             node: ArcSwap::from_pointee(settings.node.clone()),
             discards_output: AtomicBool::new(settings.discard_check_output),
+            is_stopping: AtomicBool::new(false),
+            saving_ports: tokio::sync::Mutex::default(),
             settings,
             store,
             restart_deadline: restart_deadline.map(Arc::new),
@@ -175,6 +173,7 @@ impl LocalAgent {
             changes: watch::Sender::new(0),
             synced: watch::Sender::new(None),
             sync_report: watch::Sender::default(),
+            responses: AtomicU64::new(0),
             full_sync: Notify::new(),
             mutations: KeyedLocks::new(),
         }
@@ -215,6 +214,12 @@ impl LocalAgent {
     #[must_use]
     pub fn settings(&self) -> &LocalSettings {
         &self.settings
+    }
+
+    /// Returns the source of the connections of checks.
+    #[must_use]
+    pub fn dialers(&self) -> &Arc<Dialers> {
+        self.runner.context.dialers()
     }
 
     /// Returns the token for the agent's own requests: updating the node's record and reading the
@@ -271,16 +276,16 @@ impl LocalAgent {
     /// Waits until the catalog has accepted or rejected all current registrations. Waits at most
     /// [`CATALOG_WAIT_MAX`], so that registering also works without servers.
     pub async fn wait_for_sync(&self) {
+        // Ignore the timeout: the registration is stored locally in any case.
+        let _ = tokio::time::timeout(CATALOG_WAIT_MAX, self.synchronized()).await;
+    }
+
+    /// Like [`Self::wait_for_sync`], without a time limit.
+    pub(super) async fn synchronized(&self) {
         let change = *self.changes.borrow();
         let mut synced = self.synced.subscribe();
-        if synced.borrow().is_some() {
-            // Ignore the timeout: the registration is stored locally in any case.
-            let _ = tokio::time::timeout(
-                CATALOG_WAIT_MAX,
-                synced.wait_for(|synced| *synced >= Some(change)),
-            )
-            .await;
-        }
+        // The sender lives as long as `self`.
+        drop(synced.wait_for(|synced| synced.is_none_or(|it| it >= change)).await);
     }
 
     pub(super) fn mark_synced(&self, change: u64) {
@@ -313,9 +318,10 @@ impl LocalAgent {
         if !was_reported && let Some(warning) = self.missing_alias(spec) {
             tracing::warn!(target: "agent::agent", "{warning}");
         }
-        // A service can be registered although its sidecar has failed.
+        added?;
         self.notify();
-        added.map(drop)
+        self.save_ports().await;
+        Ok(())
     }
 
     /// Like [`Self::register_service`]. The caller must notify the watchers. Returns the IDs of the
@@ -344,25 +350,12 @@ impl LocalAgent {
                 registry.drop_copied_tags(&mut service, &checks);
             }
         });
-        let sidecar =
-            spec.sidecar().map(|given| self.build_sidecar(given, &service, spec)).transpose()?;
-        let source = author.source;
-        let mut all = vec![Registration {
-            service,
-            checks,
-            token: spec.token.clone(),
-            source,
-            is_sidecar: false,
-        }];
-        if let Some((sidecar, service, checks)) = sidecar {
-            all.push(Registration {
-                service,
-                checks,
-                token: sidecar.token,
-                source,
-                is_sidecar: true,
-            });
-        }
+        let sidecar = spec
+            .sidecar()
+            .map(|given| self.build_sidecar(given, &service, spec, author.source))
+            .transpose()?;
+        let mut all = vec![Registration::new(service, checks, spec.token.clone(), author.source)];
+        all.extend(sidecar);
         if self.admit(author, &all).await? == Grant::Registration || author.is_restricted {
             all.iter_mut()
                 .flat_map(|it| &mut it.checks)
@@ -373,9 +366,7 @@ impl LocalAgent {
             .flat_map(|it| &it.checks)
             .map(|built| built.check.check_id.clone())
             .collect();
-        for registration in all {
-            author.context().scope(self.put_service(registration, replace_checks)).await?;
-        }
+        author.context().scope(self.put_services(all, replace_checks)).await?;
         Ok(ids)
     }
 
@@ -412,12 +403,14 @@ impl LocalAgent {
         collect: impl FnOnce(&mut WriteSet, &LocalNode<'_>),
     ) -> Result<Grant, LocalError> {
         let node = &self.settings.node.node;
+        let default = self.default_token();
         let locally = self.with_registry(|registry| {
             self.coverage.prune(registry);
             LocalNode {
                 node,
                 registry,
                 added,
+                default: &default,
                 is_privileged: false.into(),
                 is_renewal: false.into(),
             }
@@ -440,90 +433,21 @@ impl LocalAgent {
         given: &ServiceSpec,
         service: &NodeService,
         spec: &ServiceSpec,
-    ) -> Result<(ServiceSpec, NodeService, Vec<BuiltCheck>), LocalError> {
+        source: Source,
+    ) -> Result<Registration, LocalError> {
         let mut sidecar = sidecar::definition(given, service, &spec.token);
+        let may_guess_port = sidecar.port < 1 && source == Source::Local;
         if sidecar.port < 1 {
             let range = self.settings.sidecar_ports.as_ref();
-            sidecar.port = self.with_registry(|registry| {
-                let registered = registry.services().values().map(|entry| &*entry.service);
-                sidecar::choose_port(range, &sidecar.id, registered)
-            })?;
+            sidecar.port = self.with_registry(|it| it.sidecar_port(&sidecar.id, range))?.into();
         }
         if sidecar::has_default_checks(&sidecar) {
             sidecar.checks = sidecar::default_checks(&sidecar, &service.id);
         }
         let built = build_service_as(&sidecar, Rules::OfSidecars)?;
         let checks = build_service_checks(&self.settings.node.node, &built, &sidecar)?;
-        Ok((sidecar, built, checks))
-    }
-
-    /// Stores a service with its checks on disk and in the registry, and starts the checks.
-    async fn put_service(
-        &self,
-        registration: Registration,
-        replace_checks: bool,
-    ) -> Result<(), LocalError> {
-        let Registration { service, checks, token, source, is_sidecar } = registration;
-        let id = service.id.clone();
-        let dropped = self.with_registry(|registry| {
-            if !is_sidecar && !registry.services().contains_key(&id) {
-                for hint in Hint::of_registration(&service.service, &service.address) {
-                    tracing::warn!(target: "agent::agent", "{} {}", hint.cause, hint.remedy);
-                }
-            }
-            self.has_capacity(
-                registry,
-                usize::from(!registry.services().contains_key(&id)),
-                checks.len(),
-            )?;
-            let mut dropped = if replace_checks { registry.checks_of(&id) } else { Vec::new() };
-            dropped.retain(|old| !checks.iter().any(|new| new.check.check_id == *old));
-            registry.check_capacity(Some(&service), &checks, &dropped)?;
-            Ok::<_, LocalError>(dropped)
-        })?;
-        let stored =
-            StoredService { token: token.clone(), service: service.clone(), source, is_sidecar };
-        let stored_checks: Vec<StoredCheck> =
-            checks.iter().map(|built| stored_check(built, &token, source)).collect();
-        let removed = dropped.clone();
-        self.on_disk(move |store| {
-            if source == Source::Remote {
-                stored_checks.iter().try_for_each(|check| store.put_check(check))?;
-                store.put_service(&stored)?;
-            } else {
-                store.remove_service(&stored.service.id)?;
-            }
-            removed.iter().try_for_each(|check| store.remove_check(check))
-        })
-        .await?;
-        let now = Instant::now();
-        for check in &dropped {
-            self.runner.stop(check);
-        }
-        let started = Vec::from_iter(checks.iter().filter(|it| self.stop_replaced(it, &token)));
-        self.with_registry_mut(|registry| {
-            for check in &dropped {
-                registry.remove_check(check);
-            }
-            registry.put_service(service, token.clone(), source, is_sidecar);
-            for check in &checks {
-                registry.put_check(check.clone(), token.clone(), source, now);
-            }
-        });
-        for check in started {
-            self.start_check(&check.check.check_id, &check.spec, &token, source, now);
-        }
-        Ok(())
-    }
-
-    /// Stops the check that a definition replaces, so that no late result counts for the new one.
-    /// Returns false if an unchanged check of a tag runs on: a new start would extend its result.
-    fn stop_replaced(&self, built: &BuiltCheck, token: &Token) -> bool {
-        let is_replaced = !self.with_registry(|it| it.continues_tag_check(built, token));
-        if is_replaced {
-            self.runner.stop(&built.check.check_id);
-        }
-        is_replaced
+        let registration = Registration::new(built, checks, sidecar.token, source);
+        Ok(Registration { is_sidecar: true, may_guess_port, ..registration })
     }
 
     /// Removes a service with its checks and its sidecar. Returns whether it existed.
@@ -572,28 +496,10 @@ impl LocalAgent {
         let service = change.bind(&entry.defined);
         service.validate()?;
         server::cost::check_service_limits(&service)?;
-        let registration = Registration {
-            service,
-            checks: Vec::new(),
-            token: entry.token,
-            source: entry.source,
-            is_sidecar: entry.is_sidecar,
-        };
-        self.put_service(registration, false).await?;
+        self.put_services(vec![Registration { service, ..Registration::of(&entry) }], false)
+            .await?;
         self.notify();
         Ok(true)
-    }
-
-    /// Removes a service whose locks the caller holds, and its sidecar. Returns whether it existed.
-    async fn remove_with_sidecar(&self, id: &ServiceId) -> Result<bool, LocalError> {
-        let sidecar = sidecar::sidecar_id(id);
-        let was_there = self.remove_service(id).await?;
-        if self.with_registry(|registry| {
-            registry.services().get(&sidecar).is_some_and(|entry| entry.is_sidecar)
-        }) {
-            self.remove_service(&sidecar).await?;
-        }
-        Ok(was_there)
     }
 
     /// Locks a service, its sidecar, and the checks of both.
@@ -616,32 +522,6 @@ impl LocalAgent {
                 return guards;
             }
         }
-    }
-
-    async fn remove_service(&self, id: &ServiceId) -> Result<bool, LocalError> {
-        let Some(checks) = self.with_registry(|registry| {
-            registry.services().contains_key(id).then(|| registry.checks_of(id))
-        }) else {
-            return Ok(false);
-        };
-        let gone = id.clone();
-        let gone_checks = checks.clone();
-        self.on_disk(move |store| {
-            store.remove_service(&gone)?;
-            gone_checks.iter().try_for_each(|check| store.remove_check(check))
-        })
-        .await?;
-        for check in &checks {
-            self.runner.stop(check);
-        }
-        self.with_registry_mut(|registry| {
-            for check in &checks {
-                registry.remove_check(check);
-            }
-            registry.remove_service(id);
-        });
-        self.notify();
-        Ok(true)
     }
 
     /// Registers a check and replaces one with the same ID, whose status it keeps.
@@ -677,33 +557,32 @@ impl LocalAgent {
             let known = registry.services().get(&spec.service_id);
             let entry =
                 known.ok_or_else(|| LocalError::UnknownServiceOfCheck(spec.service_id.clone()))?;
-            Ok::<_, LocalError>(Some((entry.defined.clone(), entry.token.clone())))
+            Ok::<_, LocalError>(Some(entry.defined.clone()))
         })?;
-        let mut built =
-            build_standalone_check(node, spec, service.as_ref().map(|(service, _)| &**service))?;
+        let mut built = build_standalone_check(node, spec, service.as_deref())?;
         let grant =
             self.authorize(author, &[], |written, node| node.put_check(written, &built)).await?;
         built.spec.is_restricted |= grant == Grant::Registration || author.is_restricted;
         self.allow_script(&built.spec, source)?;
-        let owner = service.as_ref().map(|(service, _)| &**service);
         self.with_registry(|registry| {
-            registry.check_capacity(owner, std::slice::from_ref(&built), &[])
+            registry.check_capacity(service.as_deref(), std::slice::from_ref(&built), &[])
         })?;
-        let token = match service {
-            Some((_, token)) if spec.token == Token::default() => token,
-            _ => spec.token.clone(),
-        };
-        let stored = stored_check(&built, &token, source);
-        self.on_disk(move |store| match source {
-            Source::Remote => store.put_check(&stored),
-            Source::Local => store.remove_definition(&stored.check.check_id),
-        })
-        .await?;
+        let token = spec.token.clone();
+        let mut changes = Changes::default();
+        changes.expect_results(std::slice::from_ref(&built));
+        match source {
+            Source::Remote => changes.checks.push(StoredCheck::of(&built, &token)),
+            Source::Local => changes.removed_definitions.push(id),
+        }
+        self.commit(changes).await?;
         let now = Instant::now();
         let id = built.check.check_id.clone();
         let check_spec = built.spec.clone();
         let is_started = self.stop_replaced(&built, &token);
-        self.change_as(author, |registry| registry.put_check(built, token.clone(), source, now));
+        self.change_as(author, |registry| {
+            registry.put_check(built, token.clone(), source, now);
+            registry.expose_if_routable(&id, &self.settings.expose_ports);
+        });
         if is_started {
             self.start_check(&id, &check_spec, &token, source, now);
         }
@@ -727,8 +606,7 @@ impl LocalAgent {
             return Ok(false);
         }
         self.authorize(author, &[], |written, node| written.change_check(node, id)).await?;
-        let gone = id.clone();
-        self.on_disk(move |store| store.remove_check(&gone)).await?;
+        self.commit(Changes { removed_checks: vec![id.clone()], ..Changes::default() }).await?;
         self.runner.stop(id);
         self.change_as(author, |registry| registry.remove_check(id));
         self.notify();
@@ -738,7 +616,8 @@ impl LocalAgent {
     /// Sets the result of a TTL check and restarts its TTL.
     ///
     /// # Errors
-    /// If the status is invalid, the check is not a TTL check, or the result cannot be stored.
+    /// If the status is invalid, the check is not a TTL check, or the result cannot be stored. The
+    /// result applies even then, because a faulty disk must not let the check expire.
     pub async fn update_ttl(
         &self,
         id: &CheckId,
@@ -796,16 +675,14 @@ impl LocalAgent {
             tracing::warn!(target: "agent::local", check = %id, %error, "cannot run a check");
             return self.runner.stop(id);
         }
-        // Clients of the API cannot read with the agent's token.
-        let token = match source {
-            _ if *token != Token::default() => token.clone(),
-            Source::Local => self.agent_token(),
-            Source::Remote => self.default_token(),
-        };
+        // A result would bring back a withdrawn tag.
+        if spec.tag().is_some() && self.is_stopping.load(Ordering::SeqCst) {
+            return self.runner.stop(id);
+        }
         self.runner.start(
             id,
             spec,
-            &token,
+            token,
             spec.output_max(self.settings.check_output_max_size),
             now,
         );
@@ -815,16 +692,8 @@ impl LocalAgent {
     /// service.
     pub fn routed(&self, id: &CheckId, action: &Action) -> Option<Action> {
         let (routed, is_changed) = self.with_registry_mut(|registry| {
-            let service = registry
-                .checks()
-                .get(id)
-                .map(|it| (it.check.service_id.clone(), it.check.service_name.clone()));
-            let exposed = service.and_then(|service| {
-                registry.exposed.route(&service, id, &self.settings.expose_ports)
-            });
-            let port = exposed.map_or(0, |(_, port)| port);
-            let routed = exposed.and_then(|(address, port)| rerouted(action, address, port));
-            (routed, registry.set_exposed_port(id, port))
+            let (target, is_changed) = registry.expose(id, &self.settings.expose_ports);
+            (target.and_then(|(address, port)| rerouted(action, &address, port)), is_changed)
         });
         if is_changed {
             self.notify();
@@ -912,6 +781,7 @@ impl LocalAgent {
                 budget::RequestContext::caused_by(model::history::CRITICAL_TOO_LONG)
                     .scope(Arc::clone(&self).reap_critical_services()),
                 self.move_restart_deadline(),
+                self.keep_ports_saved(),
                 self.runner.expire_ttls(),
                 self.runner.follow_aliases(self.watch())
             );
@@ -946,7 +816,7 @@ impl LocalAgent {
         }
     }
 
-    fn has_capacity(
+    pub(super) fn has_capacity(
         &self,
         registry: &Registry,
         services: usize,
@@ -959,14 +829,5 @@ impl LocalAgent {
             return Err(LocalError::Full("65536 checks"));
         }
         Ok(())
-    }
-}
-
-fn stored_check(built: &BuiltCheck, token: &Token, source: Source) -> StoredCheck {
-    StoredCheck {
-        check: built.check.clone(),
-        spec: Some(built.spec.clone()),
-        token: token.clone(),
-        source,
     }
 }

@@ -12,6 +12,7 @@ use server::operation;
 use server::request::{ReadOptions, RequestError};
 
 use crate::checks::Outcome;
+use crate::credential::with_tokens;
 use crate::limits::{ALIAS_DELAY_MIN, ALIAS_RETRY, OUTPUT_EXTRA_BYTES};
 use crate::{LocalAgent, ServerCall};
 
@@ -68,13 +69,26 @@ impl Alias {
         self,
         local: Weak<LocalAgent>,
         send_request: ServerCall,
-        token: Token,
         report: impl Fn(&LocalAgent, &Outcome),
     ) {
         let node = NodeName::new(&self.node);
         let mut index = 0;
+        let Some(mut changes) = local.upgrade().map(|it| it.settings.tokens.changes()) else {
+            return;
+        };
         loop {
-            let found = self.wait_for_checks(&send_request, &token, &node, index).await;
+            changes.mark_unchanged();
+            let Some(tokens) = local.upgrade().and_then(|it| self.tokens(&it)) else { return };
+            let read = with_tokens(tokens, |token| {
+                self.wait_for_checks(&send_request, token, &node, index)
+            });
+            let found = tokio::select! {
+                found = read => found,
+                Ok(()) = changes.changed() => {
+                    index = 0;
+                    continue;
+                }
+            };
             let Some(local) = local.upgrade() else { return };
             let delay = match found {
                 Ok((outcome, at)) => {
@@ -95,15 +109,25 @@ impl Alias {
                 }
             };
             drop(local);
-            tokio::time::sleep(delay).await;
+            tokio::select! {
+                () = tokio::time::sleep(delay) => {}
+                Ok(()) = changes.changed() => index = 0,
+            }
         }
+    }
+
+    /// Returns the tokens for the next query; `None` if the check was removed.
+    fn tokens(&self, local: &LocalAgent) -> Option<Vec<Token>> {
+        let credential =
+            local.with_registry(|it| Some(it.credential_of(it.checks().get(&self.id)?)));
+        Some(local.fallbacks().readers(&credential?))
     }
 
     /// Waits until the checks of the node are newer than `index`.
     async fn wait_for_checks(
         &self,
         send_request: &ServerCall,
-        token: &Token,
+        token: Token,
         node: &NodeName,
         index: u64,
     ) -> Result<(Outcome, u64), RequestError> {
@@ -117,7 +141,7 @@ impl Alias {
         drop(checks);
         let exists = self.service.is_empty() || has_checks || {
             let read = operation::node_services(node.clone()).with(ReadOptions::default());
-            let (_, found) = crate::agent::execute(send_request, token.clone(), read).await?;
+            let (_, found) = crate::agent::execute(send_request, token, read).await?;
             found.is_some_and(|node| node.services.contains_key(self.service.as_str()))
         };
         Ok((if exists { outcome } else { self.evaluate(false, std::iter::empty()) }, meta.index))

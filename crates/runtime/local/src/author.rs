@@ -91,6 +91,8 @@ pub(crate) struct LocalNode<'a> {
     pub(crate) node: &'a NodeName,
     pub(crate) registry: &'a Registry,
     pub(crate) added: &'a [&'a NodeService],
+    /// Current default token.
+    pub(crate) default: &'a Token,
     /// True once the change includes a check that runs a program, or replaces the gossip check.
     pub(crate) is_privileged: Cell<bool>,
     /// True if the change is a heartbeat that keeps the status of its check.
@@ -117,7 +119,7 @@ impl LocalNode<'_> {
         }
         let claims =
             registration::dependent_names(caller, &written).into_iter().map(|(name, denial)| {
-                let is_own = is_own(self.registry, &name, token);
+                let is_own = is_own(self.registry, &name, token, self.default);
                 (Claim { name, token, is_renewal: self.is_renewal.get(), is_own }, denial)
             });
         Ok((Grant::Registration, claims.collect()))

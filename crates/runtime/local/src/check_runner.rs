@@ -115,7 +115,7 @@ impl Runner {
             }
             Ok(Probe::Alias { node, service }) => {
                 let alias = Alias { id: id.clone(), node, service };
-                let Some(running) = self.start_alias(alias, token) else { return };
+                let Some(running) = self.start_alias(alias) else { return };
                 running
             }
             Err(error) => {
@@ -242,7 +242,7 @@ impl Runner {
     }
 
     /// Returns `None` if the alias cannot run. It is critical then.
-    fn start_alias(&self, alias: Alias, token: &Token) -> Option<RunningCheck> {
+    fn start_alias(&self, alias: Alias) -> Option<RunningCheck> {
         let local = self.local.upgrade()?;
         let is_own = alias.node.is_empty() || local.node().node.eq_ignore_ascii_case(&alias.node);
         let Some(send_request) = self.send_request.clone().filter(|_| !is_own) else {
@@ -260,7 +260,7 @@ impl Runner {
         let report = move |local: &LocalAgent, outcome: &Outcome| {
             local.runner.report(&id, generation, outcome);
         };
-        let task = alias.follow_remote(self.local.clone(), send_request, token.clone(), report);
+        let task = alias.follow_remote(self.local.clone(), send_request, report);
         Some(RunningCheck::Task {
             generation,
             is_undecided: *self.start.lock() == Start::ShortRestart,

@@ -5,15 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use agentless::limits::{IDLE_TICK, JOBS_MAX, TICK};
-use client::dial::{CheckTls, Reach};
-use client::tls::TlsSettings;
+use client::dial::CheckTls;
 use futures::future::BoxFuture;
 use model::NodeName;
-use model::agentless::{Job, JobResult, Report, TargetRules, Work};
+use model::agentless::{Job, JobResult, Report, Work};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
-use crate::checks::{output, run_restricted};
+use crate::checks::{Dialers, output, run_restricted};
 use crate::limits::CLUSTER_OUTPUT_BYTES_MAX;
 
 /// Settings of a runner.
@@ -22,10 +21,8 @@ pub struct RunnerSettings {
     pub node: NodeName,
     /// Run the checks of external nodes too.
     pub takes_external: bool,
-    /// Allowed targets.
-    pub targets: &'static TargetRules,
-    /// CA certificates. The client certificate is never shown.
-    pub tls: TlsSettings,
+    /// Source of connections. The runner only uses the restricted ones.
+    pub dialers: Arc<Dialers>,
 }
 
 /// Function that sends a report to the leader. It returns `None` if there is no response.
@@ -33,9 +30,8 @@ pub type Exchange = Box<dyn Fn(Report) -> BoxFuture<'static, Option<Work>> + Sen
 
 /// Runs probes until dropped.
 pub fn run(settings: RunnerSettings, exchange: Exchange) -> BoxFuture<'static, ()> {
-    let RunnerSettings { node, takes_external, targets, tls } = settings;
-    let dialer = Arc::new(CheckTls::restricted(tls, Reach::Within(targets)));
-    run_with(node, takes_external, exchange, move |job| run_job(job, Arc::clone(&dialer)))
+    let RunnerSettings { node, takes_external, dialers } = settings;
+    run_with(node, takes_external, exchange, move |job| run_job(job, dialers.get(true)))
 }
 
 /// Like [`run`], with another function for the probes, as in a simulated network.

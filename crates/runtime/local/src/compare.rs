@@ -16,6 +16,7 @@ use model::{
 };
 use server::request::Write;
 
+use super::credential::{Credential, Fallbacks};
 use super::limits::{REGISTRATION_BYTES_PER_WRITE_MAX, REGISTRATIONS_PER_WRITE_MAX};
 use super::registry::{CheckEntry, Registry, Requester, ServiceEntry};
 
@@ -152,8 +153,8 @@ fn is_same_map(ours: Option<&TextMap>, theirs: Option<&TextMap>) -> bool {
 /// Write request to the servers, with the registrations that it synchronizes.
 #[derive(Clone, Debug)]
 pub struct Push {
-    /// Token of the request; empty for the agent's own.
-    pub token: Token,
+    /// Tokens to try, in order.
+    pub tokens: Vec<Token>,
     /// Requester of the changes.
     pub requester: Requester,
     /// Contents of the request.
@@ -268,53 +269,55 @@ impl Registry {
         }
     }
 
-    /// Returns the pending writes, removals first. Registrations with the same token and requester
-    /// are batched.
+    /// Returns the pending writes, in phases: removals, the node, services, and checks that need a
+    /// pending service. The writes of one phase are independent of each other. Registrations with
+    /// the same tokens and requester are batched.
     #[must_use]
-    pub fn pending(&self, node: &Node) -> Vec<Push> {
-        let mut pushes: Vec<Push> = self.pending_removals(node);
-        let mut batches: Vec<Batch> = Vec::new();
+    pub fn pending(&self, node: &Node, fallbacks: &Fallbacks) -> [Vec<Push>; 4] {
+        let of_check = |entry: &CheckEntry| fallbacks.candidates(&self.credential_of(entry));
+        let (mut batches, mut later) = (Vec::new(), Vec::new());
         for entry in self.services.values().filter(|entry| !entry.in_sync) {
-            let checks: Vec<&CheckEntry> = self
-                .checks_of(&entry.service.id)
-                .iter()
-                .filter_map(|id| self.checks.get(id))
-                .filter(|check| !check.in_sync && check.token == entry.token)
-                .collect();
-            batch_of(&mut batches, &entry.token, &entry.requester)
-                .add_service(node, entry, &checks);
+            let tokens = fallbacks.candidates(&entry.credential());
+            let checks = self.entries_of(&entry.service.id);
+            let checks = Vec::from_iter(checks.filter(|it| !it.in_sync && of_check(it) == tokens));
+            batch_of(&mut batches, tokens, &entry.requester).add_service(node, entry, &checks);
         }
         for entry in self.checks.values().filter(|entry| !entry.in_sync) {
-            let with_its_service = self
-                .services
-                .get(&entry.check.service_id)
-                .is_some_and(|service| !service.in_sync && service.token == entry.token);
-            if !with_its_service {
-                let requester = entry.requester.clone().or_else(|| entry.reporter.clone()?);
-                batch_of(&mut batches, &entry.token, &requester).add_check(node, entry);
-            }
+            let tokens = of_check(entry);
+            let phase = match self.services.get(&entry.check.service_id).filter(|it| !it.in_sync) {
+                Some(service) if fallbacks.candidates(&service.credential()) == tokens => continue,
+                Some(_) => &mut later,
+                None => &mut batches,
+            };
+            let requester = entry.requester.clone().or_else(|| entry.reporter.clone()?);
+            batch_of(phase, tokens, &requester).add_check(node, entry);
         }
-        if !self.node_in_sync {
-            let mut batch = Batch::new(Token::default());
-            batch.settles.node = true;
-            batch
-                .registrations
-                .push(Registration { skip_node_update: false, ..registration_of(node) });
-            batches.insert(0, batch);
-        }
-        pushes.extend(batches.into_iter().filter_map(Batch::finish));
-        pushes
+        let of_node = (!self.node_in_sync).then(|| Push {
+            tokens: vec![fallbacks.agent.clone()],
+            requester: None,
+            write: node_registration(node),
+            settles: Settled { node: true, ..Settled::default() },
+        });
+        let finish = |all: Vec<Batch>| Vec::from_iter(all.into_iter().filter_map(Batch::finish));
+        [
+            self.pending_removals(node, fallbacks),
+            Vec::from_iter(of_node),
+            finish(batches),
+            finish(later),
+        ]
     }
 
     /// Returns a write for each pending status that would accompany a registration by another
     /// requester. These writes come first, so that the history does not blame that requester.
-    pub(crate) fn results_of_others(&self, node: &Node) -> Vec<Push> {
+    pub(crate) fn results_of_others(&self, node: &Node, fallbacks: &Fallbacks) -> Vec<Push> {
         let known = self.checks.values().filter(|entry| entry.requester.is_none());
         let pushes = known.filter_map(|entry| {
             let reporter = entry.reporter.as_ref()?;
             let service = self.services.get(&entry.check.service_id)?;
-            (service.requester.is_some() && service.requester != *reporter)
-                .then(|| Push::check_alone(node, &entry.check, &entry.token, reporter))
+            (service.requester.is_some() && service.requester != *reporter).then(|| {
+                let tokens = fallbacks.candidates(&self.credential_of(entry));
+                Push::check_alone(node, &entry.check, &tokens, reporter)
+            })
         });
         pushes.collect()
     }
@@ -332,22 +335,28 @@ impl Registry {
         service.tags.retain(|it| tags.get(&it.to_lowercase()) != Some(&None));
         service.tagged_addresses.remove(model::VIRTUAL_ADDRESS_TAG);
         (service.tags != stored.tags).then(|| Push {
-            token: token.clone(),
+            tokens: vec![token.clone()],
             requester: None,
             write: Registration { service: Some(service), ..registration_of(node) }.into(),
             settles: Settled::default(),
         })
     }
 
-    fn pending_removals(&self, node: &Node) -> Vec<Push> {
-        let removal = |(token, requester): &(Token, Requester),
+    fn pending_removals(&self, node: &Node, fallbacks: &Fallbacks) -> Vec<Push> {
+        let removal = |(credential, requester): &(Credential, Requester),
                        service_id: ServiceId,
                        check_id: CheckId,
                        settles: Settled| {
             let (node, datacenter) = (node.node.clone(), node.datacenter.clone());
             let write =
                 Write::Deregister(Deregistration { node, service_id, check_id, datacenter });
-            Push { token: token.clone(), requester: requester.clone(), write, settles }
+            // The token of a registration may have been deleted since. The agent may remove any
+            // record of its node.
+            let mut tokens = fallbacks.candidates(credential);
+            if !tokens.contains(&fallbacks.agent) {
+                tokens.push(fallbacks.agent.clone());
+            }
+            Push { tokens, requester: requester.clone(), write, settles }
         };
         let mut pushes = Vec::new();
         for (id, sender) in &self.gone_services {
@@ -382,33 +391,33 @@ fn registration_of(node: &Node) -> Registration {
 }
 
 struct Batch {
-    token: Token,
+    tokens: Vec<Token>,
     requester: Requester,
     registrations: Vec<Registration>,
     bytes: usize,
     settles: Settled,
 }
 
-/// Returns the last batch for the token and the requester if it has space, otherwise a new one.
+/// Returns the last batch for the tokens and the requester if it has space, otherwise a new one.
 fn batch_of<'a>(
     batches: &'a mut Vec<Batch>,
-    token: &Token,
+    tokens: Vec<Token>,
     requester: &Requester,
 ) -> &'a mut Batch {
     let open = batches.iter().rposition(|batch| {
-        batch.token == *token && batch.requester == *requester && batch.has_capacity()
+        batch.tokens == tokens && batch.requester == *requester && batch.has_capacity()
     });
     let at = open.unwrap_or_else(|| {
-        batches.push(Batch { requester: requester.clone(), ..Batch::new(token.clone()) });
+        batches.push(Batch { requester: requester.clone(), ..Batch::new(tokens) });
         batches.len() - 1
     });
     &mut batches[at]
 }
 
 impl Batch {
-    fn new(token: Token) -> Self {
+    fn new(tokens: Vec<Token>) -> Self {
         Self {
-            token,
+            tokens,
             requester: None,
             registrations: Vec::new(),
             bytes: 0,
@@ -449,7 +458,7 @@ impl Batch {
             1 => registrations.remove(0).into(),
             _ => Write::RegisterAll(registrations),
         };
-        Some(Push { token: self.token, requester: self.requester, write, settles: self.settles })
+        Some(Push { tokens: self.tokens, requester: self.requester, write, settles: self.settles })
     }
 }
 
@@ -458,7 +467,7 @@ impl Push {
     /// service must never reach the catalog without its checks.
     pub(crate) fn checks_alone(&self, node: &Node) -> Vec<Self> {
         let Write::Register(given) = &self.write else { return Vec::new() };
-        let alone = |check| Self::check_alone(node, check, &self.token, &self.requester);
+        let alone = |check| Self::check_alone(node, check, &self.tokens, &self.requester);
         given.checks.iter().map(alone).collect()
     }
 
@@ -472,11 +481,11 @@ impl Push {
     pub(crate) fn check_alone(
         node: &Node,
         check: &HealthCheck,
-        token: &Token,
+        tokens: &[Token],
         requester: &Requester,
     ) -> Self {
         Self {
-            token: token.clone(),
+            tokens: tokens.to_vec(),
             requester: requester.clone(),
             write: Registration { check: Some(check.clone()), ..registration_of(node) }.into(),
             settles: Settled::default(),
@@ -488,7 +497,7 @@ impl Push {
     #[must_use]
     pub fn split(self) -> Vec<Self> {
         let Write::RegisterAll(registrations) = self.write else { return vec![self] };
-        let Self { token, requester, settles, .. } = self;
+        let Self { tokens, requester, settles, .. } = self;
         let single = |registration: Registration| {
             let names_service = |id: &ServiceId| {
                 registration.service.as_ref().is_some_and(|service| service.id == *id)
@@ -511,7 +520,7 @@ impl Push {
                 ..Settled::default()
             };
             Self {
-                token: token.clone(),
+                tokens: tokens.clone(),
                 requester: requester.clone(),
                 write: registration.into(),
                 settles,
@@ -559,6 +568,10 @@ mod tests {
         }
     }
 
+    fn pending(registry: &Registry) -> Vec<Push> {
+        registry.pending(&node(), &Fallbacks::default()).concat()
+    }
+
     fn register(registry: &mut Registry, json: &str) {
         let spec: ServiceSpec = serde_json::from_str(json).expect("a test's own JSON");
         let service = build_service(&spec).expect("valid");
@@ -578,14 +591,14 @@ mod tests {
         let requesters = |all: Vec<Push>| Vec::from_iter(all.into_iter().map(|it| it.requester));
         let mut registry = Registry::default();
         register_as_application(&mut registry, 1);
-        let in_flight = registry.pending(&node());
+        let in_flight = pending(&registry);
         let id = "service:web".into();
         registry.set_result(&id, Status::Warning, "", OutputDelay::None, Instant::now());
-        assert!(registry.results_of_others(&node()).is_empty());
+        assert!(registry.results_of_others(&node(), &Fallbacks::default()).is_empty());
         in_flight.iter().for_each(|push| registry.settle(&push.settles));
-        assert_eq!(requesters(registry.pending(&node())), [None]);
+        assert_eq!(requesters(pending(&registry)), [None]);
         register_as_application(&mut registry, 2);
-        assert_eq!(requesters(registry.results_of_others(&node())), [None]);
+        assert_eq!(requesters(registry.results_of_others(&node(), &Fallbacks::default())), [None]);
     }
 
     #[test]
@@ -630,7 +643,7 @@ mod tests {
         let found = compare(&registry, &node(), &Some(catalog_of(&registry)));
         assert_eq!(found, Differences::default());
         registry.absorb(found);
-        assert!(registry.pending(&node()).is_empty());
+        assert!(pending(&registry).is_empty());
     }
 
     #[test]
@@ -646,7 +659,7 @@ mod tests {
         let mut registry = registry();
         let found = compare(&registry, &node(), &None);
         registry.absorb(found);
-        let pushes = registry.pending(&node());
+        let pushes = pending(&registry);
         assert_eq!(pushes.len(), 3, "the node, then one write for each token");
         assert!(pushes[0].settles.node);
         for push in &pushes[1..] {
@@ -654,12 +667,12 @@ mod tests {
             assert!(registration.skip_node_update);
             let service = registration.service.as_ref().expect("a service");
             assert_eq!(registration.checks.len(), 1, "its check goes with it");
-            assert_eq!(push.token.secret().is_empty(), &*service.id == "web");
+            assert_eq!(push.tokens[0].secret().is_empty(), &*service.id == "web");
         }
         for push in &pushes {
             registry.settle(&push.settles);
         }
-        assert!(registry.pending(&node()).is_empty());
+        assert!(pending(&registry).is_empty());
     }
 
     #[test]
@@ -692,8 +705,7 @@ mod tests {
         );
         assert!(!found.node && found.checks.is_empty());
         registry.absorb(found);
-        let writes: Vec<Write> =
-            registry.pending(&node()).into_iter().map(|push| push.write).collect();
+        let writes: Vec<Write> = pending(&registry).into_iter().map(|push| push.write).collect();
         assert_eq!(writes.len(), 3);
         assert!(matches!(&writes[0], Write::Deregister(gone) if &*gone.service_id == "alien"));
         assert!(matches!(&writes[1], Write::Deregister(gone) if &*gone.check_id == "of-node"));
@@ -711,7 +723,7 @@ mod tests {
         assert!(found.services.is_empty());
         registry.absorb(found);
         assert_eq!(registry.services()[&ServiceId::from("web")].service.tags, ["theirs"]);
-        assert!(registry.pending(&node()).is_empty());
+        assert!(pending(&registry).is_empty());
     }
 
     #[test]
@@ -733,10 +745,10 @@ mod tests {
         registry.absorb(Differences::default());
         let id = CheckId::from("service:web");
         registry.set_result(&id, Status::Passing, "", OutputDelay::None, Instant::now());
-        let [push] = registry.pending(&node()).try_into().expect("one write");
+        let [push] = pending(&registry).try_into().expect("one write");
         registry.set_result(&id, Status::Warning, "", OutputDelay::None, Instant::now());
         registry.settle(&push.settles);
-        assert_eq!(registry.pending(&node()).len(), 1);
+        assert_eq!(pending(&registry).len(), 1);
     }
 
     #[test]
@@ -745,13 +757,13 @@ mod tests {
         registry.absorb(Differences::default());
         registry.remove_check(&"service:db".into());
         registry.remove_service(&"db".into());
-        let pushes = registry.pending(&node());
+        let pushes = pending(&registry);
         assert_eq!(pushes.len(), 2);
-        assert!(pushes.iter().all(|push| push.token == Token::new("secret")));
+        assert!(pushes.iter().all(|push| push.tokens[0] == Token::new("secret")));
         for push in &pushes {
             registry.settle(&push.settles);
         }
-        assert!(registry.pending(&node()).is_empty());
+        assert!(pending(&registry).is_empty());
     }
 
     #[test]
@@ -761,7 +773,7 @@ mod tests {
             register(&mut registry, &format!(r#"{{"Name":"s{at}","Check":{{"TTL":"1m"}}}}"#));
         }
         registry.node_in_sync = true;
-        let pushes = registry.pending(&node());
+        let pushes = pending(&registry);
         assert_eq!(pushes.len(), 2);
         let singles = pushes[0].clone().split();
         assert_eq!(singles.len(), REGISTRATIONS_PER_WRITE_MAX);

@@ -29,8 +29,15 @@ pub(crate) struct Claim<'a> {
     pub is_own: bool,
 }
 
-/// Returns whether the API has registered everything under a name with this token.
-pub(crate) fn is_own(registry: &Registry, name: &CatalogName, token: &Token) -> bool {
+/// Returns whether the API has registered everything under a name with this token. A registration
+/// without a token has the `default` one.
+pub(crate) fn is_own(
+    registry: &Registry,
+    name: &CatalogName,
+    token: &Token,
+    default: &Token,
+) -> bool {
+    let matches = |own: &Token| token == if own.secret().is_empty() { default } else { own };
     // Checks of the node have no service name.
     let service = match name {
         CatalogName::Service(service) => service.as_str(),
@@ -41,8 +48,8 @@ pub(crate) fn is_own(registry: &Registry, name: &CatalogName, token: &Token) -> 
     let mut checks =
         registry.checks().values().filter(|it| same_name(&it.check.service_name, service));
     // The checks of maintenance mode have no definition, and always count as local.
-    services.all(|it| it.token == *token && it.source == Source::Remote)
-        && checks.all(|it| it.token == *token && (it.source == Source::Remote || it.spec.is_none()))
+    services.all(|it| matches(&it.token) && it.source == Source::Remote)
+        && checks.all(|it| matches(&it.token) && (it.source == Source::Remote || it.spec.is_none()))
 }
 
 /// Last response of the servers about a name.

@@ -50,13 +50,6 @@ impl Definitions {
         };
         self.services.iter().filter_map(warning).collect()
     }
-
-    /// Gives a token to the definitions that have none.
-    pub fn set_default_token(&mut self, default: &Token) {
-        let of_services = self.services.iter_mut().map(|service| &mut service.token);
-        let all = of_services.chain(self.checks.iter_mut().map(|check| &mut check.token));
-        all.filter(|token| **token == Token::default()).for_each(|it| it.clone_from(default));
-    }
 }
 
 fn read_service(json: &Json) -> Result<ServiceSpec, OpenError> {

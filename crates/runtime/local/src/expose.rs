@@ -6,20 +6,20 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use model::{CheckId, NodeService, ServiceId, ServiceName};
+use model::{CheckId, HealthCheck, NodeService, ServiceId, ServiceName};
 
-use super::probe::{Action, GrpcProbe, HttpProbe};
+use super::probe::{Action, GrpcProbe, HttpProbe, Probe};
+use super::registry::Registry;
 
 /// Default address of proxies.
 const ADDRESS_DEFAULT: &str = "127.0.0.1";
 
-/// Proxies that expose checks, and the assigned ports.
+/// Proxies that expose checks.
 #[derive(Debug, Default)]
 pub struct Exposed {
     /// Proxy and its address, by the ID and name of the instance behind it. Only the name was
     /// authorized if the proxy was registered first.
     proxies: BTreeMap<(ServiceId, ServiceName), (ServiceId, String)>,
-    ports: BTreeMap<CheckId, u16>,
 }
 
 impl Exposed {
@@ -41,34 +41,44 @@ impl Exposed {
         self.proxies.retain(|_, (proxy, _)| proxy != id);
     }
 
-    /// Updates the state for a removed check.
-    pub fn remove_check(&mut self, id: &CheckId) {
-        self.ports.remove(id);
+    /// Returns the address of the proxy that exposes the checks of a check's service.
+    pub fn address_for(&self, check: &HealthCheck) -> Option<&str> {
+        let service = (check.service_id.clone(), check.service_name.clone());
+        self.proxies.get(&service).map(|(_, address)| address.as_str())
+    }
+}
+
+impl Registry {
+    /// Updates the exposed port of an HTTP or gRPC check. Returns the address to which the check is
+    /// redirected, and whether the port has changed. A check has no such address if no proxy
+    /// exposes it, or all ports are in use.
+    pub(crate) fn expose(
+        &mut self,
+        id: &CheckId,
+        range: &RangeInclusive<u16>,
+    ) -> (Option<(String, u16)>, bool) {
+        let address = self.checks.get(id).and_then(|it| self.exposed.address_for(&it.check));
+        let address = address.map(str::to_owned);
+        let target = address.and_then(|address| Some((address, self.exposed_port(id, range)?)));
+        let is_changed = self.set_exposed_port(id, target.as_ref().map_or(0, |(_, port)| *port));
+        (target, is_changed)
     }
 
-    /// Returns the address to which a check of a service is redirected. Each check gets the lowest
-    /// free port on first use. Returns `None` if no proxy exposes the check, or all ports are in
-    /// use.
-    pub fn route(
-        &mut self,
-        service: &(ServiceId, ServiceName),
-        check: &CheckId,
-        ports: &RangeInclusive<u16>,
-    ) -> Option<(&str, u16)> {
-        let Some((_, address)) = self.proxies.get(service) else {
-            self.ports.remove(check);
-            return None;
-        };
-        let port = match self.ports.get(check) {
-            Some(port) => *port,
-            None => {
-                let free =
-                    ports.clone().find(|port| !self.ports.values().any(|taken| taken == port))?;
-                self.ports.insert(check.clone(), free);
-                free
-            }
-        };
-        Some((address, port))
+    /// Gives a check its exposed port before its first run, so that the proxy keeps its listener
+    /// when the check is registered again.
+    pub(crate) fn expose_if_routable(&mut self, id: &CheckId, range: &RangeInclusive<u16>) {
+        let entry = self.checks.get(id).filter(|it| self.exposed.address_for(&it.check).is_some());
+        let probe = entry.and_then(|it| it.spec.as_ref()?.probe().ok());
+        if matches!(probe, Some(Probe::Repeated(Action::Http(_) | Action::Grpc(_), _))) {
+            self.expose(id, range);
+        }
+    }
+
+    /// Like [`Self::expose_if_routable`], for all checks of a service.
+    pub(crate) fn expose_checks_of(&mut self, service: &ServiceId, range: &RangeInclusive<u16>) {
+        if !service.is_empty() && !self.exposed.proxies.is_empty() {
+            self.checks_of(service).iter().for_each(|id| self.expose_if_routable(id, range));
+        }
     }
 }
 
@@ -114,30 +124,20 @@ mod tests {
     }
 
     #[test]
-    fn checks_behind_a_proxy_get_ports_while_it_exposes_them() {
+    fn a_proxy_exposes_the_checks_of_its_own_service_only() {
         let mut exposed = Exposed::default();
-        let ports = 21_500..=21_501;
-        let web = ("web".into(), "web".into());
-        assert_eq!(exposed.route(&web, &"a".into(), &ports), None);
+        let check = |id: &str, name: &str| HealthCheck {
+            service_id: id.into(),
+            service_name: name.into(),
+            ..HealthCheck::default()
+        };
+        assert_eq!(exposed.address_for(&check("web", "web")), None);
         exposed.put(&proxy("p", "web", true));
-        assert_eq!(exposed.route(&web, &"a".into(), &ports), Some(("10.0.0.9", 21_500)));
-        assert_eq!(exposed.route(&web, &"b".into(), &ports), Some(("10.0.0.9", 21_501)));
-        assert_eq!(
-            exposed.route(&web, &"a".into(), &ports),
-            Some(("10.0.0.9", 21_500)),
-            "it keeps its port"
-        );
-        assert_eq!(exposed.route(&web, &"c".into(), &ports), None, "no port is left");
-        assert_eq!(exposed.route(&("db".into(), "db".into()), &"d".into(), &ports), None);
-        assert_eq!(
-            exposed.route(&("web".into(), "db".into()), &"a".into(), &ports),
-            None,
-            "it is another service"
-        );
-        exposed.remove_check(&"a".into());
-        assert_eq!(exposed.route(&web, &"c".into(), &ports), Some(("10.0.0.9", 21_500)));
+        assert_eq!(exposed.address_for(&check("web", "web")), Some("10.0.0.9"));
+        assert_eq!(exposed.address_for(&check("db", "db")), None);
+        assert_eq!(exposed.address_for(&check("web", "db")), None, "it is another service");
         exposed.put(&proxy("p", "web", false));
-        assert_eq!(exposed.route(&web, &"c".into(), &ports), None);
+        assert_eq!(exposed.address_for(&check("web", "web")), None);
     }
 
     #[test]

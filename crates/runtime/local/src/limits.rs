@@ -90,8 +90,10 @@ pub const COVERAGE_WAIT_MAX: Duration = Duration::from_secs(1);
 pub const COVERAGE_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Time for which heartbeats reuse a response about the rule `registration`.
 pub const COVERAGE_AGE_MAX: Duration = Duration::from_secs(60);
-/// Maximum number of concurrent removals, which allows the servers to combine their disk writes.
-pub const REMOVALS_AT_ONCE: usize = 64;
+/// Maximum number of concurrent writes, which allows the servers to combine their disk writes.
+pub const WRITES_AT_ONCE: usize = 64;
+/// Number of services and checks in concurrent writes from which no further write is added.
+pub const RECORDS_AT_ONCE: usize = 512;
 /// Maximum number of registrations per write request.
 pub const REGISTRATIONS_PER_WRITE_MAX: usize = 64;
 /// Approximate maximum size of the registrations in a write request, in bytes.
@@ -129,3 +131,15 @@ pub const HEARTBEAT_BYTES_MAX: usize = agentless::limits::OUTPUT_BYTES_MAX;
 
 /// Time beyond its timeout after which a probe that has not ended takes the tag of its check away.
 pub const TAG_RESULT_GRACE: Duration = Duration::from_secs(1);
+
+/// Longest time that a stopping agent spends on withdrawing tags. Kubernetes kills it after 30
+/// seconds.
+pub const WITHDRAWAL_TIME_MAX: Duration = Duration::from_secs(20);
+/// Time without a response of the servers after which the agent gives up. An election takes less.
+pub const WITHDRAWAL_STALL_MAX: Duration = Duration::from_secs(5);
+
+/// Delay after a failure to store the chosen ports.
+pub const PORTS_RETRY: Duration = Duration::from_secs(10);
+
+/// Minimum time between two comparisons of the certificate files that checks use.
+pub const TLS_FILES_INTERVAL: Duration = Duration::from_secs(3);

@@ -5,7 +5,7 @@
 //! checks whose last result has not expired. After a short restart, they then continue with their
 //! status in the catalog; see `downtime`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
@@ -15,7 +15,7 @@ use crate::check_runner::Start;
 use crate::downtime::RestartDeadline;
 use crate::limits::RESTART_DEADLINE_INTERVAL;
 use crate::store::StoredCheckState;
-use model::{CheckId, ServiceId, Status};
+use model::{CheckId, ServiceId, Status, Token};
 
 use super::agent::{LocalAgent, LocalSettings, ServerCall};
 use super::author::Author;
@@ -78,7 +78,16 @@ impl LocalAgent {
                 None => (None, Start::Registration),
             };
         let stored = store.as_ref().map(Store::load).transpose()?.unwrap_or_default();
-        let registry = restore_services(stored.services);
+        let was_default = |token: &Token| settings.tokens.was_default(token);
+        let copied =
+            store.as_ref().map(|it| it.copied_tokens(&stored, was_default)).unwrap_or_default();
+        let mut registry = restore_services(stored.services, &copied);
+        registry.ports.chosen = store.as_ref().map(Store::ports).unwrap_or_default();
+        let sidecars = registry.services().values().filter(|it| it.is_sidecar);
+        for id in Vec::from_iter(sidecars.map(|it| it.service.id.clone())) {
+            registry.note_port(&id, settings.sidecar_ports.as_ref(), false);
+        }
+        registry.ports.is_starting = true;
         let local = Arc::new_cyclic(|this| {
             Self::new(settings, store, deadline, registry, send_request, this.clone())
         });
@@ -86,12 +95,14 @@ impl LocalAgent {
         local.define(services, checks).await?;
         // Stored checks can belong to the services of configuration files.
         for check in stored.checks {
-            local.restore_check(check);
+            local.restore_check(check, &copied);
         }
         local.runner.set_start(Start::Registration);
         local.with_registry_mut(|registry| {
             restore_results(registry, &stored.states, SystemTime::now(), Instant::now());
+            registry.ports.is_starting = false;
         });
+        local.save_ports().await;
         Ok(local)
     }
 
@@ -128,10 +139,8 @@ impl LocalAgent {
         services: &[ServiceSpec],
         checks: &[StandaloneCheckSpec],
     ) -> Result<(), OpenError> {
-        let of_sidecars = services.iter().filter(|spec| spec.sidecar().is_some());
-        let of_sidecars = of_sidecars.map(|spec| sidecar_id(&service_id(spec)));
         let defined_services: BTreeSet<_> =
-            services.iter().map(service_id).chain(of_sidecars).collect();
+            services.iter().map(service_id).chain(sidecar_ids(services)).collect();
         let (old_services, old_checks) = self.with_registry(|registry| {
             let from_file = |source: Source| source == Source::Local;
             let services = registry.services().values().filter(|entry| from_file(entry.source));
@@ -151,6 +160,7 @@ impl LocalAgent {
         let defined = self.define(services, checks).await;
         // Only once, because each notification makes the watchers read all registrations.
         self.notify();
+        self.save_ports().await;
         // Unchanged definitions cause no write, but a reload also repairs the catalog.
         self.sync_now();
         let defined = defined?;
@@ -167,14 +177,10 @@ impl LocalAgent {
         services: &[ServiceSpec],
         checks: &[StandaloneCheckSpec],
     ) -> Result<BTreeSet<CheckId>, OpenError> {
-        let mut ids = BTreeSet::new();
-        for spec in services {
-            let defined = self.add_service(spec, &Author::local(), false).await;
-            ids.extend(
-                defined
-                    .map_err(|cause| OpenError::Service { name: spec.name.to_string(), cause })?,
-            );
-        }
+        self.with_registry_mut(|it| it.ports.awaited = sidecar_ids(services).collect());
+        let ids = self.define_services(services).await;
+        self.with_registry_mut(|it| it.ports.awaited.clear());
+        let mut ids = ids?;
         for spec in checks {
             let defined = self.add_check(spec, &Author::local()).await;
             defined.map_err(|cause| OpenError::Check { name: spec.check.name.clone(), cause })?;
@@ -186,10 +192,23 @@ impl LocalAgent {
         Ok(ids)
     }
 
+    async fn define_services(&self, all: &[ServiceSpec]) -> Result<BTreeSet<CheckId>, OpenError> {
+        let mut ids = BTreeSet::new();
+        for spec in all {
+            let defined = self.add_service(spec, &Author::local(), false).await;
+            ids.extend(
+                defined
+                    .map_err(|cause| OpenError::Service { name: spec.name.to_string(), cause })?,
+            );
+        }
+        Ok(ids)
+    }
+
     /// Adds and starts a stored check, unless a configuration file defines its ID or its service is
     /// gone. A script check only starts if it is still allowed.
-    fn restore_check(&self, stored: StoredCheck) {
-        let StoredCheck { mut check, spec, token, source } = stored;
+    fn restore_check(&self, stored: StoredCheck, copied: &HashSet<Token>) {
+        let StoredCheck { mut check, spec, token, is_token_sent, source } = stored;
+        let may_be_default = !is_token_sent && copied.contains(&token);
         let id = check.check_id.clone();
         let now = Instant::now();
         check.status = Status::Critical.into();
@@ -213,6 +232,12 @@ impl LocalAgent {
                 }
                 None => registry.put_fixed_check(check, token.clone(), now),
             }
+            registry
+                .checks
+                .get_mut(&id)
+                .into_iter()
+                .for_each(|it| it.may_be_default = may_be_default);
+            registry.expose_if_routable(&id, &self.settings.expose_ports);
             true
         });
         if let Some(spec) = spec.filter(|_| is_added) {
@@ -225,17 +250,31 @@ pub(super) fn service_id(spec: &ServiceSpec) -> ServiceId {
     if spec.id.is_empty() { ServiceId::new(&*spec.name) } else { spec.id.clone() }
 }
 
+fn sidecar_ids(services: &[ServiceSpec]) -> impl Iterator<Item = ServiceId> {
+    services
+        .iter()
+        .filter(|spec| spec.sidecar().is_some())
+        .map(|spec| sidecar_id(&service_id(spec)))
+}
+
 fn check_id(spec: &StandaloneCheckSpec) -> &str {
     if spec.check.check_id.is_empty() { &spec.check.name } else { &spec.check.check_id }
 }
 
-/// Returns a registry with the stored services.
-fn restore_services(services: Vec<StoredService>) -> Registry {
+/// Returns a registry with the stored services. The tokens in `copied` were default tokens.
+fn restore_services(services: Vec<StoredService>, copied: &HashSet<Token>) -> Registry {
     let mut registry = Registry::default();
     for mut service in services {
         // Consul stores a sidecar without them, and adds them when it loads the file.
         add_address_tags(&mut service.service);
+        let id = service.service.id.clone();
+        let may_be_default = !service.is_token_sent && copied.contains(&service.token);
         registry.put_service(service.service, service.token, service.source, service.is_sidecar);
+        registry
+            .services
+            .get_mut(&id)
+            .into_iter()
+            .for_each(|it| it.may_be_default = may_be_default);
     }
     registry
 }
@@ -266,7 +305,10 @@ mod tests {
     fn a_sidecar_of_consul_gets_its_tagged_addresses() {
         let stored =
             r#"{"Service": {"ID": "s", "Service": "s", "Address": "10.0.0.1", "Port": 7}}"#;
-        let registry = restore_services(vec![serde_json::from_str(stored).expect("valid JSON")]);
+        let registry = restore_services(
+            vec![serde_json::from_str(stored).expect("valid JSON")],
+            &HashSet::new(),
+        );
         let service = &registry.services().values().next().expect("the service").service;
         assert_eq!(service.tagged_addresses["lan_ipv4"].port, 7);
     }

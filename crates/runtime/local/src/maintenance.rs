@@ -7,14 +7,14 @@ use model::{CheckId, HealthCheck, NodeService, ServiceId, Token};
 use super::build::BuiltCheck;
 use super::error::LocalError;
 use super::spec::Source;
-use super::store::StoredCheck;
+use super::store::{Changes, StoredCheck};
 use super::{Author, LocalAgent, NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 
 impl LocalAgent {
     /// Enables or disables maintenance mode for the node.
     ///
     /// # Errors
-    /// If the change is not permitted, or the end of maintenance mode cannot be stored.
+    /// If the change is not permitted, or cannot be stored. Nothing has changed then.
     pub async fn set_node_maintenance(
         &self,
         enable: bool,
@@ -115,28 +115,17 @@ impl LocalAgent {
         let _alone = self.alone().await;
         self.authorize(author, &[], |written, node| written.put_check(node, &check)).await?;
         let built = BuiltCheck { check: check.clone(), spec: Default::default() };
-        self.with_registry(|registry| registry.check_capacity(None, &[built], &[]))?;
-        let id = &check.check_id;
-        let current = self.with_registry(|registry| registry.checks().get(id).cloned());
-        let is_enabled = current.is_some();
-        // A repeated request changes nothing, but stores what an earlier one could not.
-        let (kept, kept_token) = match current {
-            Some(it) if it.spec.is_some() => return Ok(()),
-            Some(it) => (HealthCheck::clone(&it.check), it.token),
-            None => (check.clone(), token.clone()),
-        };
-        let stored =
-            StoredCheck { check: kept, spec: None, token: kept_token, source: Source::Local };
-        // A full disk is a reason for maintenance, so it must not prevent it.
-        if let Err(error) = self.on_disk(move |store| store.put_check(&stored)).await {
-            tracing::warn!(
-                target: "agent::agent", check = %id, %error,
-                "maintenance mode ends at the next restart; enable it again once it can be stored"
-            );
-        }
-        if is_enabled {
+        self.with_registry(|registry| {
+            registry.check_capacity(None, std::slice::from_ref(&built), &[])
+        })?;
+        if self.with_registry(|registry| registry.checks().contains_key(&check.check_id)) {
             return Ok(());
         }
+        let stored =
+            StoredCheck { spec: None, source: Source::Local, ..StoredCheck::of(&built, &token) };
+        // A full disk is a reason for maintenance, so it must not prevent it.
+        self.commit(Changes { checks: vec![stored], is_urgent: true, ..Changes::default() })
+            .await?;
         tracing::info!(target: "agent::agent", check = %check.check_id, "Entered maintenance mode");
         self.change_as(author, |registry| registry.put_fixed_check(check, token, Instant::now()));
         self.notify();
@@ -151,7 +140,7 @@ mod tests {
     use crate::author::anyone;
 
     #[tokio::test]
-    async fn maintenance_needs_no_disk_and_is_stored_when_it_is_enabled_again() {
+    async fn maintenance_that_cannot_be_stored_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         let open = || LocalAgent::open(LocalSettings::default(), Some(dir.path()), &[], &[], None);
         let reason = |local: &LocalAgent| {
@@ -161,10 +150,10 @@ mod tests {
         let local = open().await.unwrap();
         let (checks, aside) = (dir.path().join("checks"), dir.path().join("aside"));
         std::fs::rename(&checks, &aside).unwrap();
-        local.set_node_maintenance(true, "first", Token::default(), &anyone()).await.unwrap();
-        assert_eq!(reason(&local).as_deref(), Some("first"));
+        local.set_node_maintenance(true, "first", Token::default(), &anyone()).await.unwrap_err();
+        assert_eq!(reason(&local), None);
         std::fs::rename(&aside, &checks).unwrap();
         local.set_node_maintenance(true, "second", Token::default(), &anyone()).await.unwrap();
-        assert_eq!(reason(&open().await.unwrap()).as_deref(), Some("first"));
+        assert_eq!(reason(&open().await.unwrap()).as_deref(), Some("second"));
     }
 }

@@ -14,8 +14,10 @@ use server::cost::{Excess, weight};
 
 use super::build::BuiltCheck;
 use super::build::check_copies;
+use super::credential::Credential;
 use super::expose::Exposed;
 use super::limits::REGISTERED;
+use super::ports::Ports;
 use super::sidecar::sidecar_id;
 use super::spec::{CheckSpec, Source};
 use super::sync_failures::SyncFailures;
@@ -39,8 +41,10 @@ pub struct ServiceEntry {
     pub service: Arc<NodeService>,
     /// Record as it was registered, without the tags that follow checks.
     pub defined: Arc<NodeService>,
-    /// Token for writing it to the catalog.
+    /// Token that its author has given; empty for none. See [`Self::credential`].
     pub token: Token,
+    /// The token comes from a file in which it may be a copy of a default token.
+    pub may_be_default: bool,
     /// Origin.
     pub source: Source,
     /// The service is the sidecar of another local service and is removed with it.
@@ -64,8 +68,10 @@ pub struct CheckEntry {
     pub tag_status: Option<Status>,
     /// Configuration of the check; `None` for maintenance checks.
     pub spec: Option<CheckSpec>,
-    /// Token for writing it to the catalog.
+    /// Token that its author has given; empty for none.
     pub token: Token,
+    /// See [`ServiceEntry::may_be_default`].
+    pub may_be_default: bool,
     /// Origin.
     pub source: Source,
     /// The catalog is up to date.
@@ -114,12 +120,13 @@ pub struct Registry {
     size: u64,
     /// Services that were removed locally but may still be in the catalog, with the token for
     /// removing them.
-    pub(super) gone_services: BTreeMap<ServiceId, (Token, Requester)>,
-    pub(super) gone_checks: BTreeMap<CheckId, (Token, Requester)>,
+    pub(super) gone_services: BTreeMap<ServiceId, (Credential, Requester)>,
+    pub(super) gone_checks: BTreeMap<CheckId, (Credential, Requester)>,
     pub(super) node_in_sync: bool,
     pub(super) sync_failures: SyncFailures,
     /// Checks that go through proxies.
     pub(super) exposed: Exposed,
+    pub(super) ports: Ports,
     revision: u64,
 }
 
@@ -210,6 +217,7 @@ impl Registry {
             service,
             defined,
             token,
+            may_be_default: false,
             source,
             is_sidecar,
             requester: current_requester().filter(|_| !in_sync),
@@ -329,6 +337,7 @@ impl Registry {
             tag_status,
             spec,
             token,
+            may_be_default: false,
             source,
             in_sync: unchanged.is_some(),
             revision,
@@ -359,16 +368,15 @@ impl Registry {
         self.size -= entry.size;
         self.exposed.remove(id);
         self.next_revision();
-        self.gone_services.insert(id.clone(), (entry.token.clone(), current_requester()));
+        self.gone_services.insert(id.clone(), (entry.credential(), current_requester()));
         Some(entry)
     }
 
     /// Removes a check.
     pub fn remove_check(&mut self, id: &CheckId) -> Option<CheckEntry> {
         let entry = self.take_check(id)?;
-        self.exposed.remove_check(id);
         self.next_revision();
-        self.gone_checks.insert(id.clone(), (entry.token.clone(), current_requester()));
+        self.gone_checks.insert(id.clone(), (self.credential_of(&entry), current_requester()));
         if entry.tag().is_some() {
             self.update_tags(&entry.check.service_id);
         }

@@ -6,7 +6,7 @@
 use std::time::Instant;
 
 use model::entry::ApiGateway;
-use model::{HealthCheck, ServiceId, ServiceKind};
+use model::{HealthCheck, ServiceId, ServiceKind, Token};
 
 use super::LocalAgent;
 
@@ -40,8 +40,7 @@ impl LocalAgent {
                 service_tags: entry.service.tags.clone(),
                 ..ApiGateway::rejection_check(gateway, reasons)
             };
-            let token = entry.token.clone();
-            registry.put_fixed_check(check, token, Instant::now());
+            registry.put_fixed_check(check, Token::default(), Instant::now());
             Some(())
         });
         if changed.is_some() {

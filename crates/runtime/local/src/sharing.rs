@@ -7,10 +7,11 @@ use std::sync::Arc;
 use agentless::definition::{has_local_target, is_local_host};
 use futures::future::BoxFuture;
 use model::agentless::{Origin, ProbedCheck, SharedChange, SharedRegistration, TargetRules};
-use model::{CheckDefinition, HealthCheck, NodeName, NodeService, ServiceId, Token};
+use model::{CheckDefinition, HealthCheck, NodeName, NodeService, ServiceId};
 use server::operation;
 
 use crate::build::{build_service, build_service_checks, build_standalone_check};
+use crate::credential::{Credential, with_tokens};
 use crate::limits::MOVE_BACKOFF;
 use crate::{
     Author, CheckSpec, InvalidCheck, LocalAgent, LocalError, Probe, Registry, ServerCall,
@@ -179,7 +180,7 @@ impl Sharing {
         &self,
         registry: &Registry,
         id: &ServiceId,
-    ) -> Option<(SharedRegistration, Token, u64)> {
+    ) -> Option<(SharedRegistration, Credential, u64)> {
         let entry = registry.services().get(id)?;
         let has_proxy = registry.services().contains_key(&crate::sidecar::sidecar_id(id));
         if entry.source != Source::Remote || has_proxy || entry.service.address.is_empty() {
@@ -196,7 +197,7 @@ impl Sharing {
         let registration = self.registration((*entry.service).clone(), checks)?;
         Some((
             SharedRegistration { is_copy: true, ..registration },
-            entry.token.clone(),
+            entry.credential(),
             entry.revision,
         ))
     }
@@ -229,14 +230,16 @@ impl Sharing {
 
     /// Returns false if the service can be shared, but is still here.
     async fn move_one(&self, local: &LocalAgent, call: &ServerCall, id: &ServiceId) -> bool {
-        let Some((registration, token, revision)) = local.with_registry(|it| self.copy(it, id))
+        let Some((registration, credential, revision)) =
+            local.with_registry(|it| self.copy(it, id))
         else {
             return true;
         };
-        let token = if token == Token::default() { local.default_token() } else { token };
-        let change = SharedChange::Register(Box::new(registration));
-        let share = operation::change_shared(Origin::default(), change);
-        match crate::agent::execute(call, token, share).await {
+        let shared = with_tokens(local.fallbacks().candidates(&credential), |token| {
+            let change = SharedChange::Register(Box::new(registration.clone()));
+            crate::agent::execute(call, token, operation::change_shared(Origin::default(), change))
+        });
+        match shared.await {
             Ok(true) => {
                 tracing::info!(target: "agent::local", service = %id, "moved a service to the shared registrations");
                 let current = local.with_registry(|it| it.services().get(id).map(|it| it.revision));

@@ -1,18 +1,16 @@
 //! Sidecar proxies that are defined within a service registration.
 
-use std::collections::BTreeSet;
-use std::ops::RangeInclusive;
-
 use model::{NodeService, ProxySettings, ServiceId, ServiceKind, Token};
 
 use super::agent::LocalAgent;
-use super::error::LocalError;
 use super::limits::SIDECAR_CHECK_INTERVAL;
 use super::load::service_id;
 use super::spec::{CheckSpec, Nanos, ServiceSpec};
 
 /// Suffix of the ID and name of sidecar services.
 const SUFFIX: &str = "-sidecar-proxy";
+/// Name of the default check of a sidecar's port.
+const LISTENING: &str = "Connect Sidecar Listening";
 /// Default address of a service.
 const LOCAL_ADDRESS: &str = "127.0.0.1";
 
@@ -114,7 +112,7 @@ pub fn default_checks(sidecar: &ServiceSpec, service: &ServiceId) -> Vec<CheckSp
     let address = address.trim_matches(['[', ']']);
     let host = if address.contains(':') { format!("[{address}]") } else { address.to_owned() };
     let listening = CheckSpec {
-        name: "Connect Sidecar Listening".to_owned(),
+        name: LISTENING.to_owned(),
         tcp: format!("{host}:{}", sidecar.port),
         interval: Nanos(i64::try_from(SIDECAR_CHECK_INTERVAL.as_nanos()).unwrap_or(i64::MAX)),
         ..CheckSpec::default()
@@ -125,6 +123,12 @@ pub fn default_checks(sidecar: &ServiceSpec, service: &ServiceId) -> Vec<CheckSp
         ..CheckSpec::default()
     };
     vec![listening, aliasing]
+}
+
+/// Returns the default check of a sidecar's port for another port; `None` for other checks.
+pub(crate) fn moved_check(spec: &CheckSpec, old: i64, new: i64) -> Option<CheckSpec> {
+    let host = spec.tcp.strip_suffix(&format!(":{old}")).filter(|_| spec.name == LISTENING)?;
+    Some(CheckSpec { tcp: format!("{host}:{new}"), ..spec.clone() })
 }
 
 /// Returns the warning for a sidecar whose `checks` do not include an alias check of its service.
@@ -157,54 +161,12 @@ impl LocalAgent {
     }
 }
 
-/// Assigns a port to a sidecar: the current one if it is within the range, otherwise the first free
-/// one.
-///
-/// # Errors
-/// If there is no range, or all its ports are in use.
-pub fn choose_port<'a>(
-    range: Option<&RangeInclusive<u16>>,
-    sidecar: &ServiceId,
-    registered: impl Iterator<Item = &'a NodeService>,
-) -> Result<i64, LocalError> {
-    let Some(range) = range else { return Err(LocalError::NoSidecarPorts) };
-    let mut used = BTreeSet::new();
-    for service in registered {
-        let Ok(port) = u16::try_from(service.port) else { continue };
-        if range.contains(&port) {
-            if service.id == *sidecar {
-                return Ok(service.port);
-            }
-            used.insert(port);
-        }
-    }
-    let free = range.clone().find(|port| !used.contains(port));
-    free.map(i64::from).ok_or_else(|| LocalError::SidecarPortsUsed(range.clone()))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn service(id: &str, port: i64) -> NodeService {
         NodeService { id: id.into(), service: id.into(), port, ..NodeService::default() }
-    }
-
-    #[test]
-    fn ports_are_chosen_in_order_and_kept() {
-        let registered = [service("a", 20), service("b", 21), service("c", 9)];
-        let choose = |range: &RangeInclusive<u16>, id: &str| {
-            choose_port(Some(range), &id.into(), registered.iter())
-        };
-        assert_eq!(choose(&(20..=22), "new").expect("22 is free"), 22);
-        assert_eq!(choose(&(20..=22), "b").expect("it has one"), 21);
-        assert_eq!(choose(&(20..=22), "c").expect("its port is outside"), 22);
-        let full = choose(&(20..=21), "new").expect_err("none is free").to_string();
-        assert_eq!(
-            full,
-            "Bad request: Invalid SidecarService: no port provided for sidecar_service and none left in the configured range [20, 21]"
-        );
-        assert!(choose_port(None, &"x".into(), registered.iter()).is_err());
     }
 
     #[test]

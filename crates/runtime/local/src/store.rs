@@ -9,7 +9,7 @@
 //! the new content. Damaged services and checks are repaired from their copies. Other unreadable
 //! files are moved aside and logged; they never prevent the agent from starting.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fs::{self, File};
 use std::io::Read as _;
 use std::os::unix::fs::DirBuilderExt as _;
@@ -17,20 +17,28 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use backend::tokens;
 use md5::{Digest as _, Md5};
-use model::{CheckId, HealthCheck, Json, NodeService, ServiceId, Token, hex};
+use model::{CheckId, HealthCheck, Json, NodeService, ServiceId, Status, Token, hex};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 pub use stored_file::FileError as StoreError;
-use stored_file::{CORRUPT, Policy, TEMPORARY, with_suffix};
+use stored_file::{Batch, CORRUPT, Policy, Spare, TEMPORARY, with_suffix};
 
+use super::build::BuiltCheck;
 use super::limits::STORED_FILE_BYTES_MAX;
+use super::ports::StoredPorts;
 use super::spec::{CheckSpec, Source};
 
 /// Fields that Consul 1.8 lacks, and that responses contain even without a value.
 const NEWER_FIELDS: &[&str] =
     &["AccessLogs", "ExposedPort", "FailuresBeforeWarning", "Mode", "PeerName", "TransparentProxy"];
+
+/// Name of the file with the chosen ports.
+const PORTS: &str = "ports.json";
+/// Name of the file with the digests of stored tokens that may be copies of a default token.
+const COPIED_TOKENS: &str = "acl-tokens.copied.json";
 
 /// Number of locks that the files with results of TTL checks share.
 const STATE_LOCKS: usize = 32;
@@ -42,6 +50,9 @@ pub struct StoredService {
     /// Token for the registration.
     #[serde(default)]
     pub token: Token,
+    /// The caller has sent the token. Consul and earlier versions do not record this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_token_sent: bool,
     /// Catalog record.
     pub service: NodeService,
     /// Origin.
@@ -64,9 +75,52 @@ pub struct StoredCheck {
     /// Token for the registration.
     #[serde(default)]
     pub token: Token,
+    /// See [`StoredService::is_token_sent`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_token_sent: bool,
     /// Origin.
     #[serde(default)]
     pub source: Source,
+}
+
+impl StoredCheck {
+    /// Returns a check from the API, with the token that its caller has sent.
+    pub fn of(built: &BuiltCheck, token: &Token) -> Self {
+        Self {
+            check: built.check.clone(),
+            spec: Some(built.spec.clone()),
+            token: token.clone(),
+            is_token_sent: !token.secret().is_empty(),
+            source: Source::Remote,
+        }
+    }
+}
+
+/// Changes that are stored together.
+#[derive(Debug, Default)]
+pub struct Changes {
+    /// Services to write.
+    pub services: Vec<StoredService>,
+    /// Checks to write.
+    pub checks: Vec<StoredCheck>,
+    /// Services to remove.
+    pub removed_services: Vec<ServiceId>,
+    /// Checks to remove with their results.
+    pub removed_checks: Vec<CheckId>,
+    /// Checks that a configuration file defines from now on. Their results stay.
+    pub removed_definitions: Vec<CheckId>,
+    /// TTL checks that need space for their results.
+    pub awaiting_results: Vec<CheckId>,
+    /// The changes may use the space that is reserved for a full disk.
+    pub is_urgent: bool,
+}
+
+impl Changes {
+    /// Reserves space for the results of the TTL checks among these.
+    pub fn expect_results(&mut self, checks: &[BuiltCheck]) {
+        let with_ttl = checks.iter().filter(|it| it.spec.ttl.0 > 0);
+        self.awaiting_results.extend(with_ttl.map(|it| it.check.check_id.clone()));
+    }
 }
 
 /// Stored result of a TTL check, valid until its TTL expires.
@@ -123,6 +177,7 @@ pub struct StoredRegistrations {
 /// Store in a data directory.
 #[derive(Clone, Debug)]
 pub struct Store {
+    root: PathBuf,
     services: PathBuf,
     checks: PathBuf,
     states: PathBuf,
@@ -139,6 +194,7 @@ impl Store {
     pub fn open(data_dir: &Path) -> Result<Self, StoreError> {
         let checks = data_dir.join("checks");
         let store = Self {
+            root: data_dir.to_owned(),
             services: data_dir.join("services"),
             states: checks.join("state"),
             checks,
@@ -152,6 +208,7 @@ impl Store {
                 .create(dir)
                 .map_err(StoreError::new("create", dir))?;
         }
+        Spare::of(data_dir).refill();
         Ok(store)
     }
 
@@ -169,22 +226,79 @@ impl Store {
         })
     }
 
-    /// Stores a service durably.
+    /// Makes changes durably. After a crash, no service lacks one of its checks.
     ///
     /// # Errors
-    /// If the file cannot be written.
-    pub fn put_service(&self, stored: &StoredService) -> Result<(), StoreError> {
-        stored_file::write(&self.services.join(file_name(&stored.service.id)), &to_json(stored))
+    /// If a file cannot be written or removed. Nothing has changed then.
+    pub fn commit(&self, changes: &Changes) -> Result<(), StoreError> {
+        let mut batch = Batch::default();
+        if changes.is_urgent {
+            batch = batch.with_spare(Spare::of(&self.root));
+        }
+        changes
+            .removed_services
+            .iter()
+            .for_each(|id| batch.remove(self.services.join(file_name(id))));
+        for stored in &changes.checks {
+            // The file of the service has the tags.
+            let mut stored = stored.clone();
+            stored.check.service_tags.clear();
+            batch.write(self.checks.join(file_name(&stored.check.check_id)), to_json(&stored));
+        }
+        for stored in &changes.services {
+            batch.write(self.services.join(file_name(&stored.service.id)), to_json(stored));
+        }
+        for id in changes.removed_checks.iter().chain(&changes.removed_definitions) {
+            batch.remove(self.checks.join(file_name(id)));
+        }
+        batch.commit()?;
+        changes.removed_checks.iter().for_each(|id| self.remove_state(id));
+        changes.awaiting_results.iter().for_each(|id| self.reserve_state(id));
+        Ok(())
     }
 
-    /// Stores a check durably, without the tags that the file of its service has.
-    ///
-    /// # Errors
-    /// If the file cannot be written.
-    pub fn put_check(&self, stored: &StoredCheck) -> Result<(), StoreError> {
-        let mut stored = stored.clone();
-        stored.check.service_tags.clear();
-        stored_file::write(&self.checks.join(file_name(&stored.check.check_id)), &to_json(&stored))
+    /// Reads the chosen ports.
+    pub(crate) fn ports(&self) -> StoredPorts {
+        self.read_or_default(PORTS)
+    }
+
+    /// Stores the chosen ports durably.
+    pub(crate) fn put_ports(&self, ports: &StoredPorts) -> Result<(), StoreError> {
+        self.write(PORTS, ports)
+    }
+
+    /// Returns the stored tokens that may be copies of a default token. It remembers their digests,
+    /// because `was_default` forgets a token with its rotation.
+    pub(crate) fn copied_tokens(
+        &self,
+        stored: &StoredRegistrations,
+        was_default: impl Fn(&Token) -> bool,
+    ) -> HashSet<Token> {
+        let services = stored.services.iter().map(|it| (&it.token, it.is_token_sent));
+        let all = services.chain(stored.checks.iter().map(|it| (&it.token, it.is_token_sent)));
+        let unclear = all.filter(|(token, is_sent)| !is_sent && !token.secret().is_empty());
+        let mut tokens: HashSet<Token> = unclear.map(|(token, _)| token.clone()).collect();
+        let known: BTreeSet<String> = self.read_or_default(COPIED_TOKENS);
+        let digest = |token: &Token| hex(model::digest::sha256(token.secret()).as_ref());
+        tokens.retain(|token| was_default(token) || known.contains(&digest(token)));
+        let digests = BTreeSet::from_iter(tokens.iter().map(digest));
+        if digests != known
+            && let Err(error) = self.write(COPIED_TOKENS, &digests)
+        {
+            tracing::warn!(target: "agent::local", %error, "cannot record which registrations have a copy of the default token");
+        }
+        tokens
+    }
+
+    fn read_or_default<T: DeserializeOwned + Default>(&self, name: &str) -> T {
+        let path = self.root.join(name);
+        let read = tokens::read(&path).inspect_err(|error| quarantine(&path, &error.to_string()));
+        read.ok().flatten().unwrap_or_default()
+    }
+
+    fn write(&self, name: &str, content: &impl Serialize) -> Result<(), StoreError> {
+        let path = self.root.join(name);
+        tokens::write(&path, content).map_err(StoreError::new("write", &path))
     }
 
     /// Sets the result that the next [`Self::flush_state`] stores. Does not wait for the disk.
@@ -201,9 +315,13 @@ impl Store {
         let _writing = self.state_lock(id).lock();
         let Some(state) = self.staged.lock().remove(id) else { return Ok(()) };
         let path = self.states.join(file_name(id));
-        let written =
-            stored_file::replace(&path, &to_json(&state), stored_file::Durability::Unsynced);
+        let written = write_state(&path, &state).or_else(|_| {
+            // On a full disk, a long output exceeds the space that the file has.
+            write_state(&path, &StoredCheckState { output: String::new(), ..state.clone() })
+        });
         if written.is_err() {
+            // The previous result must not return with a restart. The caller gets the first error.
+            drop(stored_file::remove(&path));
             // Concurrent calls must not report success.
             self.staged.lock().entry(id.clone()).or_insert(state);
         }
@@ -214,33 +332,35 @@ impl Store {
         &self.state_locks[usize::from(Md5::digest(id.as_bytes())[0]) % STATE_LOCKS]
     }
 
-    /// Removes a service.
-    ///
-    /// # Errors
-    /// If the file cannot be removed.
-    pub fn remove_service(&self, id: &ServiceId) -> Result<(), StoreError> {
-        stored_file::remove(&self.services.join(file_name(id)))
+    /// Creates an expired result unless there is one. Later results then need no free space.
+    fn reserve_state(&self, id: &CheckId) {
+        let _writing = self.state_lock(id).lock();
+        let path = self.states.join(file_name(id));
+        if !path.exists() {
+            let status = Status::Critical.to_string();
+            let expired = StoredCheckState::new(
+                id.clone(),
+                status,
+                String::new(),
+                Duration::ZERO,
+                UNIX_EPOCH,
+            );
+            // The first result tries again, and reports the error.
+            drop(write_state(&path, &expired));
+        }
     }
 
-    /// Removes a check and its result.
-    ///
-    /// # Errors
-    /// If a file cannot be removed.
-    pub fn remove_check(&self, id: &CheckId) -> Result<(), StoreError> {
-        let writing = self.state_lock(id).lock();
+    fn remove_state(&self, id: &CheckId) {
+        let _writing = self.state_lock(id).lock();
         self.staged.lock().remove(id);
-        stored_file::remove(&self.states.join(file_name(id)))?;
-        drop(writing);
-        self.remove_definition(id)
+        if let Err(error) = stored_file::remove(&self.states.join(file_name(id))) {
+            tracing::warn!(target: "agent::local", %error, "cannot remove the result of a removed check");
+        }
     }
+}
 
-    /// Removes a check, and keeps its result.
-    ///
-    /// # Errors
-    /// If the file cannot be removed.
-    pub fn remove_definition(&self, id: &CheckId) -> Result<(), StoreError> {
-        stored_file::remove(&self.checks.join(file_name(id)))
-    }
+fn write_state(path: &Path, state: &StoredCheckState) -> Result<(), StoreError> {
+    stored_file::replace(path, &to_json(state), stored_file::Durability::Unsynced)
 }
 
 /// Repairs the files of a folder, reads them, and copies the files of other programs.
@@ -367,7 +487,19 @@ mod tests {
             port: 80,
             ..NodeService::default()
         };
-        StoredService { token: Token::new("t"), service, source: Source::Remote, is_sidecar: false }
+        StoredService {
+            token: Token::new("t"),
+            is_token_sent: true,
+            service,
+            source: Source::Remote,
+            is_sidecar: false,
+        }
+    }
+
+    impl Store {
+        fn put_service(&self, stored: &StoredService) -> Result<(), StoreError> {
+            self.commit(&Changes { services: vec![stored.clone()], ..Changes::default() })
+        }
     }
 
     fn store() -> (tempfile::TempDir, Store) {
@@ -381,8 +513,8 @@ mod tests {
         let (dir, store) = store();
         store.put_service(&service("a/b")).expect("written");
         store.put_service(&service("c")).expect("written");
-        store.remove_service(&"c".into()).expect("removed");
-        store.remove_service(&"never there".into()).expect("nothing to remove");
+        let removed_services = vec!["c".into(), "never there".into()];
+        store.commit(&Changes { removed_services, ..Changes::default() }).expect("removed");
         let again = Store::open(dir.path()).expect("opens").load().expect("loads");
         assert_eq!(again.services, [service("a/b")]);
     }
@@ -473,7 +605,8 @@ mod tests {
             assert_eq!(store.load().expect("loads").states[&id], state("second"));
         }
         store.stage_state(state("third"));
-        store.remove_check(&id).expect("removed");
+        let removed_checks = vec![id.clone()];
+        store.commit(&Changes { removed_checks, ..Changes::default() }).expect("removed");
         store.flush_state(&id).expect("nothing to write");
         assert!(store.load().expect("loads").states.is_empty());
     }

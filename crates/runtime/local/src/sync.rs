@@ -3,7 +3,8 @@
 //! to write.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use budget::RequestContext;
@@ -18,9 +19,10 @@ use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
 
 use super::compare::{Dump, Push, Settled};
+use super::credential::with_tokens;
 use super::limits::{
-    REMOVALS_AT_ONCE, RESTORE_INTERVAL_MIN, RESTORE_SPREAD, SYNC_INTERVAL, SYNC_RETRY,
-    SYNC_SCALE_FROM,
+    RECORDS_AT_ONCE, RESTORE_INTERVAL_MIN, RESTORE_SPREAD, SYNC_INTERVAL, SYNC_RETRY,
+    SYNC_SCALE_FROM, WRITES_AT_ONCE,
 };
 use super::sync_failures::failure_of;
 use super::{LocalAgent, ServerCall};
@@ -40,6 +42,7 @@ pub fn run(
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let mut changes = local.watch();
+        let mut tokens = local.settings.tokens.changes();
         local.mark_synced(0);
         local.runner.first_results().await;
         let mut rng = rand::make_rng::<SmallRng>();
@@ -82,6 +85,11 @@ pub fn run(
                 () = tokio::time::sleep(wake.saturating_duration_since(Instant::now())) => {}
                 changed = changes.changed(), if !unreachable => if changed.is_err() { return },
                 () = local.full_sync_wanted() => next_full = Instant::now(),
+                Ok(()) = tokens.changed() => {
+                    // The comparison needs the agent's token, which may still be denied.
+                    local.with_registry_mut(super::registry::Registry::retry_refused);
+                    (next_full, backoff.failures) = (Instant::now(), 0);
+                }
             }
             local.with_registry_mut(|registry| registry.release_outputs(Instant::now()));
         }
@@ -155,7 +163,9 @@ async fn sync_full(
     };
     let own = local.node();
     let stored_id = dump.as_ref().map(|(stored, _)| &stored.node.id);
-    if stored_id.is_some_and(|id| !id.is_empty() && !id.eq_ignore_ascii_case(&own.id)) {
+    let is_foreign =
+        stored_id.is_some_and(|id| !id.is_empty() && !id.eq_ignore_ascii_case(&own.id));
+    if is_foreign {
         // The records belong to another agent with this name. The servers only give the name
         // away if that one has failed. The status of its checks says nothing about this machine.
         local.runner.continue_from(&[]);
@@ -164,6 +174,7 @@ async fn sync_full(
         call(request).await.inspect_err(|error| local.note_blocked_sync(error))?;
     }
     local.runner.continue_from(dump.as_ref().map_or(&[], |(_, checks)| checks));
+    local.keep_ports_of_catalog(if is_foreign { &None } else { &dump }).await;
     local.with_registry_mut(|registry| {
         let found = super::compare::compare(registry, &local.node(), &dump);
         tracing::debug!(target: "agent::anti_entropy", node_known = dump.is_some(), ?found, "compared");
@@ -181,44 +192,27 @@ async fn fetch_dump(local: &LocalAgent, call: &ServerCall) -> Result<Dump, Reque
 
 /// Writes the pending changes. A rejected registration does not affect the others.
 async fn sync_changes(local: &LocalAgent, call: &ServerCall) -> Result<(), RequestError> {
-    let mut failure = None;
-    let (results, pending) = local.with_registry(|registry| {
-        let node = local.node();
-        (registry.results_of_others(&node), registry.pending(&node))
+    let (node, fallbacks) = (local.node(), local.fallbacks());
+    let (results, [removals, registrations @ ..]) = local.with_registry(|registry| {
+        (registry.results_of_others(&node, &fallbacks), registry.pending(&node, &fallbacks))
     });
-    let (removals, registrations): (Vec<Push>, Vec<Push>) =
-        pending.into_iter().partition(|push| is_removal(&push.settles));
-    for together in removals.chunks(REMOVALS_AT_ONCE) {
-        let sent: Vec<_> = together.iter().map(|push| send(local, call, push)).collect();
-        for (push, result) in together.iter().zip(futures::future::join_all(sent).await) {
-            match result {
-                Ok(()) => {}
-                Err(error) if is_refusal(&error) => {
-                    failure = refuse(local, push, error).or(failure);
-                }
-                Err(error) => return Err(error),
-            }
-        }
+    let mut failure = None;
+    for (push, error) in send_all(local, call, removals).await? {
+        failure = refuse(local, &push, error).or(failure);
     }
-    send_optional(local, call, &results).await?;
+    send_all(local, call, results).await?;
     let mut refused = Vec::new();
-    for push in registrations {
-        let Err(error) = send(local, call, &push).await else { continue };
-        if !is_refusal(&error) {
-            return Err(error);
-        }
-        let mut singles = push.split();
-        if singles.len() == 1 {
-            refused.push((singles.remove(0), error));
-            continue;
-        }
-        for single in singles {
-            match send(local, call, &single).await {
-                Ok(()) => {}
-                Err(error) if is_refusal(&error) => refused.push((single, error)),
-                Err(error) => return Err(error),
+    for phase in registrations {
+        let mut parts = Vec::new();
+        for (push, error) in send_all(local, call, phase).await? {
+            let mut singles = push.split();
+            if singles.len() == 1 {
+                refused.push((singles.remove(0), error));
+            } else {
+                parts.extend(singles);
             }
         }
+        refused.extend(send_all(local, call, parts).await?);
     }
     send_health(local, call, &refused).await?;
     for (push, error) in refused {
@@ -238,7 +232,7 @@ async fn send_health(
     refused: &[(Push, RequestError)],
 ) -> Result<(), RequestError> {
     let node = local.node();
-    let (mut failing, mut tagged) = (Vec::new(), Vec::new());
+    let (mut failing, mut tagged, mut alone) = (Vec::new(), Vec::new(), Vec::new());
     for (push, cause) in refused {
         if cause.kind == ErrorKind::Denied {
             let checks = push.checks().filter(|check| !check.is_passing());
@@ -246,9 +240,11 @@ async fn send_health(
             let services = push.settles.services.iter().map(|(id, _)| id);
             tagged.extend(services.filter(|id| local.with_registry(|it| it.lacks_check_tag(id))));
         } else {
-            send_optional(local, call, &push.checks_alone(&node)).await?;
+            alone.extend(push.checks_alone(&node));
         }
     }
+    // The servers refuse the checks of a service that they lack.
+    send_all(local, call, alone).await?;
     if failing.is_empty() && tagged.is_empty() {
         return Ok(());
     }
@@ -271,49 +267,70 @@ async fn send_health(
     let token = local.agent_token();
     let mut pushes: Vec<Push> = failing
         .into_iter()
-        .map(|(check, requester)| Push::check_alone(&node, check, &token, requester))
+        .map(|(check, requester)| {
+            Push::check_alone(&node, check, std::slice::from_ref(&token), requester)
+        })
         .collect();
     // The local definition could add to the catalog, if the agent's token may write services.
     local.with_registry(|registry| {
         let tagged = tagged.iter().filter_map(|id| dump.as_ref()?.0.services.get(id.as_str()));
         pushes.extend(tagged.filter_map(|stored| registry.tag_removal(&node, stored, &token)));
     });
-    send_optional(local, call, &pushes).await
+    send_all(local, call, pushes).await.map(drop)
 }
 
-/// Sends writes that the servers may reject, such as checks of a service that they lack.
-async fn send_optional(
+/// Sends independent writes, several at a time, and returns those that the servers have refused.
+///
+/// # Errors
+/// If the servers are unreachable.
+async fn send_all(
     local: &LocalAgent,
     call: &ServerCall,
-    pushes: &[Push],
-) -> Result<(), RequestError> {
-    for push in pushes {
-        if let Err(error) = send(local, call, push).await
-            && !is_refusal(&error)
+    pushes: Vec<Push>,
+) -> Result<Vec<(Push, RequestError)>, RequestError> {
+    let mut refused = Vec::new();
+    let mut pushes = pushes.into_iter().peekable();
+    while pushes.peek().is_some() {
+        let (mut together, mut records) = (Vec::new(), 0);
+        while together.len() < WRITES_AT_ONCE
+            && records < RECORDS_AT_ONCE
+            && let Some(push) = pushes.next()
         {
-            return Err(error);
+            records += push.settles.services.len() + push.settles.checks.len();
+            together.push(push);
+        }
+        let sent = Vec::from_iter(together.iter().map(|push| send(local, call, push)));
+        let results = futures::future::join_all(sent).await;
+        for (push, result) in together.into_iter().zip(results) {
+            match result {
+                Ok(()) => {}
+                Err(error) if is_refusal(&error) => refused.push((push, error)),
+                Err(error) => return Err(error).inspect_err(|it| local.note_blocked_sync(it)),
+            }
+            local.responses.fetch_add(1, Ordering::Relaxed);
         }
     }
-    Ok(())
+    Ok(refused)
 }
 
 async fn send(local: &LocalAgent, call: &ServerCall, push: &Push) -> Result<(), RequestError> {
-    let token = match &push.token {
-        own if *own != Token::default() => own.clone(),
-        _ if push.settles.node => local.agent_token(),
-        _ => local.default_token(),
-    };
-    let write = |token| {
+    let deleted = OnceLock::new();
+    let write = |token: Token| {
         let action = Action::Write(push.write.clone());
-        let request = Request { datacenter: String::new(), token, action };
-        context_of(push).scope(async move { call(request).await })
+        let request = Request { datacenter: String::new(), token: token.clone(), action };
+        let deleted = &deleted;
+        context_of(push).scope(async move {
+            let response = call(request).await;
+            if response.as_ref().is_err_and(|error| error.reason.is_token_unknown()) {
+                deleted.get_or_init(|| token);
+            }
+            response
+        })
     };
-    let mut response = write(token.clone()).await;
-    // The token of a registration may have been deleted since. The agent may remove any record of
-    // its node.
-    let is_denied = response.as_ref().is_err_and(|error| error.kind == ErrorKind::Denied);
-    if is_denied && is_removal(&push.settles) && token != local.agent_token() {
-        response = write(local.agent_token()).await;
+    let response = with_tokens(push.tokens.clone(), write).await;
+    if let Some(deleted) = deleted.get().filter(|_| response.is_ok() && !is_removal(&push.settles))
+    {
+        local.with_registry_mut(|registry| registry.forget_copies(deleted));
     }
     let failure = response.as_ref().err().filter(|it| !it.is_not_registered);
     local.update_sync_failures(|it| it.note_write(&push.settles, failure.map(failure_of)));

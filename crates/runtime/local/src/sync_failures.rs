@@ -78,6 +78,16 @@ impl SyncFailures {
 }
 
 impl Registry {
+    /// Marks the registrations whose last write has failed for another attempt.
+    pub(crate) fn retry_refused(&mut self) {
+        for id in self.sync_failures.services.keys() {
+            self.services.get_mut(id).into_iter().for_each(|it| it.in_sync = false);
+        }
+        for id in self.sync_failures.checks.keys() {
+            self.checks.get_mut(id).into_iter().for_each(|it| it.in_sync = false);
+        }
+    }
+
     /// Returns the report for the gossip pool.
     fn sync_report(&self) -> SyncReport {
         let SyncFailures { of_node, of_agent_token, services, checks } = &self.sync_failures;

@@ -91,8 +91,9 @@ pub(crate) fn serve(
 ) -> impl Future<Output = ()> {
     let (head, body) = request.into_parts();
     let shared = Arc::clone(&connection.port.shared);
-    let token = backend::token_header::read(&head.headers)
-        .unwrap_or_else(|| shared.acl_resolver.tokens().default_token());
+    let sent = backend::token_header::read(&head.headers);
+    let is_default = sent.is_none() && shared.acl_resolver.is_enabled();
+    let token = sent.unwrap_or_else(|| shared.acl_resolver.tokens().default_token());
     let inbox = connection.receive(body, &token);
     // Boxed, so that the stream does not keep the headers.
     let authenticated =
@@ -143,7 +144,8 @@ pub(crate) fn serve(
         };
         if let Some(responses) = grpc::accept(respond) {
             let requests = Requests::new(inbox, &account);
-            stream::serve(shared, token, account, admits_new, requests, responses).await;
+            stream::serve(shared, token, is_default, account, admits_new, requests, responses)
+                .await;
         }
     }
 }

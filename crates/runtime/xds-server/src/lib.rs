@@ -17,6 +17,7 @@ pub mod grpc;
 pub mod inbox;
 mod ledger;
 mod listener;
+mod open_ports;
 mod registration;
 mod rejections;
 mod status;
@@ -125,13 +126,15 @@ impl XdsContext {
         {
             return own.clone();
         }
+        let fallbacks = self.local.fallbacks();
         let of_registrations: Vec<Token> = self.local.with_registry(|registry| {
             let gateways = registry
                 .services()
                 .values()
                 .filter(|it| it.service.kind == model::ServiceKind::TerminatingGateway);
             let named = gateways.filter(|it| model::same_name(&it.service.service, proxy));
-            named.map(|it| it.token.clone()).filter(|token| !token.secret().is_empty()).collect()
+            let tokens = named.flat_map(|it| fallbacks.candidates(&it.credential()));
+            tokens.filter(|token| !token.secret().is_empty()).collect()
         });
         for token in of_registrations {
             if self.authorize(&token, service).await.is_ok() {

@@ -39,19 +39,27 @@ const FLAGS: [&str; 3] = [Fallback::METADATA, exclusive_ports::METADATA, drainin
 static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
 /// Serves a stream until the proxy or an error ends it. Without `admits_new`, the proxy must have a
-/// configuration from an earlier stream.
+/// configuration from an earlier stream. A stream with the default token ends when that changes;
+/// the proxy keeps its configuration and connects again.
 pub(crate) async fn serve(
     shared: &Arc<XdsContext>,
     token: Token,
+    is_default: bool,
     account: Account,
     admits_new: bool,
     requests: Requests,
     mut responses: Responses,
 ) {
-    let ended = run(shared, token, account, admits_new, requests, &mut responses)
-        .await
-        .err()
-        .unwrap_or_else(|| Status::ok(""));
+    let used = is_default.then(|| token.clone());
+    let ended = tokio::select! {
+        biased;
+        () = shared.acl_resolver.tokens().default_replaced(used) => {
+            Status::unavailable("the default token of the agent has changed")
+        }
+        ended = run(shared, token, account, admits_new, requests, &mut responses) => {
+            ended.err().unwrap_or_else(|| Status::ok(""))
+        }
+    };
     if ended.code() != Code::Ok {
         tracing::info!(target: "agent::xds", cause = ended.message(), "ended the stream of a proxy");
     }
@@ -223,6 +231,9 @@ async fn run(
             () = std::future::ready(()), if is_backlog_due => stream.take_backlog(),
             request = requests.next() => {
                 let Some(request) = request? else { return Ok(()) };
+                if registration.is_local() && Box::pin(crate::open_ports::keep(shared, &stream.proxy, &request)).await {
+                    stream.replace(shared.local_proxy(&node.id)?)?;
+                }
                 stream.session.handle(request, &node.id)?;
                 stream.answer(responses).await?;
                 connected.update(stream.findings(), &stream.session.state);

@@ -85,7 +85,7 @@ pub async fn register_check(call: &mut Call<'_>) -> HttpResult {
         Ok(StandaloneCheckSpec { service_id, token, check: decode::definition(body)? })
     })?;
     if spec.token.secret().is_empty() {
-        spec.token = call.token();
+        spec.token = call.sent_token();
     }
     authorize::require_sync_token(call, &spec.token, None).await?;
     if shared::register_check(call, &spec).await? {

@@ -68,11 +68,12 @@ async fn visible_gauges(registry: &Registry, resolver: AclResolver, token: Token
     gauges
 }
 
-/// Waits until the token of a stream can no longer read this agent.
+/// Waits until the token of a stream can no longer read this agent, or was replaced.
 fn revoked(call: &Call<'_>) -> impl Future<Output = ()> + use<> {
     let resolver = call.state.acl_resolver.clone();
+    let replaced = call.token_replaced();
     let token = call.token();
-    async move {
+    let denied = async move {
         loop {
             tokio::time::sleep(REAUTHORIZE_INTERVAL).await;
             let caller = resolver.caller(&token).await;
@@ -81,6 +82,12 @@ fn revoked(call: &Call<'_>) -> impl Future<Output = ()> + use<> {
             {
                 return;
             }
+        }
+    };
+    async move {
+        tokio::select! {
+            () = denied => {}
+            () = replaced => {}
         }
     }
 }

@@ -137,7 +137,7 @@ pub async fn register_service(call: &mut Call<'_>) -> HttpResult {
     let mut spec: ServiceSpec =
         decode::read_with(&call.take_body().await?, |body| decode::definition(body))?;
     if spec.token == Token::default() {
-        spec.token = call.token();
+        spec.token = call.sent_token();
     }
     let author = authorize::of_registration(call, &spec).await?;
     super::owner::stamp(call, &mut spec);
@@ -196,7 +196,7 @@ pub async fn service_maintenance(call: &Call<'_>) -> HttpResult {
     }
     let author = authorize::of_service(call, &id).await?;
     local
-        .set_service_maintenance(&id, enable, call.query.text("reason"), call.token(), &author)
+        .set_service_maintenance(&id, enable, call.query.text("reason"), call.sent_token(), &author)
         .await?;
     registered(call).await
 }
@@ -209,7 +209,7 @@ pub async fn maintenance(call: &Call<'_>) -> HttpResult {
     call.state
         .agent
         .local
-        .set_node_maintenance(enable, call.query.text("reason"), call.token(), &author)
+        .set_node_maintenance(enable, call.query.text("reason"), call.sent_token(), &author)
         .await?;
     registered(call).await
 }

@@ -46,7 +46,10 @@ pub async fn keys(call: &Call<'_>, prefix: Key) -> HttpResult {
     let source = StreamSource::new(call)?;
     let resume = resume_index(call)?;
     let memory = call.admit_stream(0).await?;
-    Ok(reply(start(memory, move |frames| watch_keys(source, frames, prefix, resume))))
+    let replaced = call.token_replaced();
+    Ok(reply(start(memory, move |frames| {
+        until(replaced, watch_keys(source, frames, prefix, resume))
+    })))
 }
 
 /// Streams the changes in the result of a health query.
@@ -55,7 +58,25 @@ pub async fn health(call: &Call<'_>, query: TypedQuery<Instances>) -> HttpResult
     let resume = resume_index(call)?;
     let query = call.of_peer(query);
     let memory = call.admit_stream(0).await?;
-    Ok(reply(start(memory, move |frames| instances::watch(source, frames, query, resume))))
+    let replaced = call.token_replaced();
+    Ok(reply(start(memory, move |frames| {
+        until(replaced, instances::watch(source, frames, query, resume))
+    })))
+}
+
+/// Ends a stream when its default token is replaced. The client then returns with the new one.
+fn until(
+    replaced: impl Future<Output = ()>,
+    watch: impl Future<Output = Result<(), End>>,
+) -> impl Future<Output = Result<(), End>> {
+    // An `async fn` would have space for two copies of the large future.
+    let watch = Box::pin(watch);
+    async move {
+        tokio::select! {
+            ended = watch => ended,
+            () = replaced => Err(End::Because("the default token of the agent has changed".to_owned())),
+        }
+    }
 }
 
 /// Returns the index from which to continue: `Last-Event-ID`, otherwise `?index`; 0 for everything.

@@ -1,6 +1,7 @@
 //! Health checks. Each file implements one type, with a function that runs the check once.
 //! `check_runner` schedules them.
 
+mod dialers;
 mod docker;
 mod grpc;
 mod h2ping;
@@ -15,6 +16,7 @@ pub mod ttl;
 mod udp;
 
 use std::hash::{BuildHasher as _, RandomState};
+use std::sync::Arc;
 use std::time::Duration;
 
 use budget::{FairQueue, Flow, Principal};
@@ -27,6 +29,7 @@ use crate::Action;
 use crate::limits::{
     CONCURRENT_OS_SERVICES_MAX, CONCURRENT_PROBES_MAX, PROBE_RESERVES, RESERVED_PROBES,
 };
+pub use dialers::Dialers;
 pub use http::run as http_request;
 pub use outcome::Outcome;
 pub use output::Tail;
@@ -41,8 +44,7 @@ pub struct CheckContext {
     /// Reserves of the tokens, by their hashes.
     reserves: Vec<Semaphore>,
     hasher: RandomState,
-    tls: CheckTls,
-    restricted: CheckTls,
+    dialers: Arc<Dialers>,
     docker: docker::Docker,
 }
 
@@ -50,17 +52,20 @@ impl CheckContext {
     /// Creates the context with the TLS settings for all checks, and the reach of restricted ones.
     /// The address of the Docker daemon is read from `DOCKER_HOST`.
     #[must_use]
-    pub fn new(tls: TlsSettings, restricted: Reach) -> Self {
+    pub fn new(tls: Option<TlsSettings>, restricted: Reach) -> Self {
         let docker = std::env::var("DOCKER_HOST").ok().filter(|host| !host.is_empty());
         Self {
             os_services: Semaphore::new(CONCURRENT_OS_SERVICES_MAX),
             probes: FairQueue::new(CONCURRENT_PROBES_MAX),
             reserves: (0..PROBE_RESERVES).map(|_| Semaphore::new(RESERVED_PROBES)).collect(),
             hasher: RandomState::new(),
-            restricted: CheckTls::restricted(tls.clone(), restricted),
-            tls: CheckTls::new(tls),
+            dialers: Arc::new(Dialers::new(tls, restricted)),
             docker: docker::Docker::new(docker.unwrap_or_else(|| docker::HOST_DEFAULT.to_owned())),
         }
+    }
+
+    pub(crate) fn dialers(&self) -> &Arc<Dialers> {
+        &self.dialers
     }
 
     /// Waits until a check may run, and returns the permit to hold while it runs.
@@ -88,7 +93,7 @@ impl CheckContext {
     /// Returns the addresses that a check may connect to.
     #[must_use]
     pub fn reach(&self, spec: &crate::spec::CheckSpec) -> Reach {
-        if spec.is_restricted { self.restricted.reach() } else { Reach::Any }
+        if spec.is_restricted { self.dialers.restricted_reach() } else { Reach::Any }
     }
 
     /// Runs a check once, after waiting for a free slot. The timeout does not include the waiting
@@ -113,8 +118,10 @@ impl CheckContext {
                 let run = self.docker.run(container, args, timeout, limit);
                 run.await.without(Secrets::of_arguments(args))
             }
-            _ if reach == Reach::Any => run_network(action, &self.tls, timeout, limit).await,
-            _ => run_network(action, &self.restricted, timeout, 0).await,
+            _ if reach == Reach::Any => {
+                run_network(action, &self.dialers.get(false), timeout, limit).await
+            }
+            _ => run_network(action, &self.dialers.get(true), timeout, 0).await,
         }
     }
 }

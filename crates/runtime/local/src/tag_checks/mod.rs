@@ -6,17 +6,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use model::{NodeService, ServiceId, Status, Token, same_name};
 use server::cost::check_service_limits;
+use tokio::time::sleep;
 
 use crate::build::BuiltCheck;
+use crate::limits::{WITHDRAWAL_STALL_MAX, WITHDRAWAL_TIME_MAX};
 use crate::{CheckSpec, InvalidCheck, LocalAgent, LocalError, Registry, sidecar};
 
 /// End of the output until the first result.
 pub(crate) const NO_RESULT: &str = "no result yet";
 
-/// Returns the published output for a result.
+/// Returns the published output for a result. `consul troubleshoot dns` finds the check of a tag by
+/// the start of this text.
 pub(crate) fn output(tag: &str, status: Status, output: &str) -> String {
     let state = if status == Status::Passing { "set" } else { "absent" };
     let separator = if output.is_empty() { "" } else { ": " };
@@ -58,9 +62,10 @@ pub(crate) fn validate(spec: &CheckSpec, service: Option<&NodeService>) -> Resul
 }
 
 impl LocalAgent {
-    /// Stops the checks of tags, and waits briefly until the catalog lacks their tags. The node can
-    /// stay healthy for a while after its agent has stopped, but nobody would report a demotion.
+    /// Stops the checks of tags, and waits until the catalog lacks their tags. The node can stay
+    /// healthy for a while after its agent has stopped, but nobody would report a demotion.
     pub async fn withdraw_tags(&self) {
+        self.is_stopping.store(true, Ordering::SeqCst);
         let checks: Vec<_> = self.with_registry(|registry| {
             let of_tags = registry.checks().values().filter(|it| it.tag().is_some());
             of_tags.map(|it| it.check.check_id.clone()).collect()
@@ -69,9 +74,28 @@ impl LocalAgent {
             self.runner.stop(id);
             self.set_result(id, Status::Critical, "The agent has stopped");
         }
-        if !checks.is_empty() {
-            self.wait_for_sync().await;
+        if checks.is_empty() {
+            return;
         }
+        if self.with_registry(|it| it.sync_failures.of_node.is_some()) {
+            // The servers may be back, and the next retry far away.
+            self.sync_now();
+        }
+        let stalled = async {
+            loop {
+                let before = self.responses.load(Ordering::Relaxed);
+                sleep(WITHDRAWAL_STALL_MAX).await;
+                if self.responses.load(Ordering::Relaxed) == before {
+                    break;
+                }
+            }
+        };
+        tokio::select! {
+            () = self.synchronized() => return,
+            () = stalled => {}
+            () = sleep(WITHDRAWAL_TIME_MAX) => {}
+        }
+        tracing::warn!(target: "agent::agent", "the servers did not respond in time, so the catalog may keep tags that follow a check");
     }
 }
 

@@ -52,7 +52,7 @@ fn is_passing(local: &LocalAgent) -> bool {
 /// Returns the number of pending writes, and takes them as done.
 fn writes(local: &LocalAgent) -> usize {
     local.with_registry_mut(|registry| {
-        let count = registry.pending(&local.node()).len();
+        let count = registry.pending(&local.node(), &local.fallbacks()).concat().len();
         registry.absorb(Differences::default());
         count
     })

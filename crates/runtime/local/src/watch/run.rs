@@ -33,6 +33,8 @@ pub fn backoff(failures: u32) -> Duration {
 /// Running watches of an agent.
 pub struct Watches {
     tls: Arc<CheckTls>,
+    /// Changes of the tokens of the agent.
+    tokens: watch::Receiver<()>,
     /// The watches, and their tasks. A task can outlive its watch until its handler has ended.
     running: Mutex<(Vec<RunningWatch>, JoinSet<()>)>,
 }
@@ -111,10 +113,11 @@ pub fn connect<E: From<AddressError>>(
 }
 
 impl Watches {
-    /// Creates an empty set, whose HTTP handlers use these TLS settings.
+    /// Creates an empty set, whose HTTP handlers use these TLS settings. `tokens` reports changes
+    /// of the agent's tokens.
     #[must_use]
-    pub fn new(tls: Arc<CheckTls>) -> Self {
-        Self { tls, running: Mutex::default() }
+    pub fn new(tls: Arc<CheckTls>, tokens: watch::Receiver<()>) -> Self {
+        Self { tls, tokens, running: Mutex::default() }
     }
 
     /// Returns the tokens of the running watches.
@@ -145,14 +148,19 @@ impl Watches {
         while tasks.try_join_next().is_some() {}
         for new in added {
             let (current, changes) = watch::channel(new);
-            let task = tasks.spawn(follow(changes, Arc::clone(&self.tls)));
+            let task = tasks.spawn(follow(changes, self.tokens.clone(), Arc::clone(&self.tls)));
             running.push(RunningWatch { current, task });
         }
     }
 }
 
 /// Runs a watch until it is removed. Changes to it apply between two runs of its handler.
-async fn follow(mut current: watch::Receiver<ReadyWatch>, tls: Arc<CheckTls>) {
+async fn follow(
+    mut current: watch::Receiver<ReadyWatch>,
+    mut tokens: watch::Receiver<()>,
+    tls: Arc<CheckTls>,
+) {
+    tokens.mark_unchanged();
     let ReadyWatch { plan, client } = current.borrow_and_update().clone();
     let mut handler = plan.handler;
     let mut follower = Follower::new(plan.watch, client);
@@ -166,6 +174,12 @@ async fn follow(mut current: watch::Receiver<ReadyWatch>, tls: Arc<CheckTls>) {
                 let ReadyWatch { plan, client } = current.borrow_and_update().clone();
                 handler = plan.handler;
                 follower.continue_with(plan.watch, client);
+            }
+            // The query may wait with the old default token, or the watch may wait for a retry.
+            Ok(()) = tokens.changed() => {
+                if current.borrow().plan.watch.token.is_empty() {
+                    current.mark_changed();
+                }
             }
             change = next_change(&mut follower) => match handler.invoke(&change, &tls).await {
                 Ok(output) => {
