@@ -7,6 +7,7 @@
 
 mod address;
 mod agent;
+pub mod agent_changes;
 pub mod attacks;
 pub mod balancer;
 mod cgroup;

@@ -2,6 +2,7 @@
 
 mod additions;
 mod admission;
+mod agent_changes;
 mod agentless;
 mod auto_config;
 mod autopilot;

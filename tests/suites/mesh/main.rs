@@ -2,6 +2,7 @@
 //!
 //! `cargo xtask test mesh` fetches Envoy and names it in `CONCORD_ENVOY`.
 
+mod agent_changes;
 mod datacenters;
 mod deleted_tokens;
 mod exports;
