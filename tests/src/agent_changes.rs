@@ -36,7 +36,6 @@ pub fn send(
 ///
 /// # Panics
 /// Panics when it keeps failing.
-#[expect(clippy::must_use_candidate, reason = "it is called for its effect")]
 pub fn put(agent: &Agent, token: &str, path: &str, body: &Value) -> Value {
     let text = eventually(path, LIMIT, || send(agent, token, "PUT", path, body));
     serde_json::from_str(&text).unwrap_or_default()
@@ -76,7 +75,6 @@ pub fn secured(more: &str) -> Agent {
 ///
 /// # Panics
 /// Panics when a request fails.
-#[expect(clippy::must_use_candidate, reason = "it is called for its effect")]
 pub fn set_token(agent: &Agent, kind: &str) -> Value {
     let token = put(agent, ROOT, "/v1/acl/token", &json!({"Policies": [{"Name": "all"}]}));
     put(agent, ROOT, &format!("/v1/agent/token/{kind}"), &json!({"Token": token["SecretID"]}));

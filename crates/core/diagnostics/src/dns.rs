@@ -153,8 +153,9 @@ impl Exclusion {
     }
 }
 
-/// Describes the check of an instance that withholds a tag (`TagWhilePassing`). The catalog has such
-/// a check as passing; only the start of its output, which the agent writes, shows its purpose.
+/// Describes the check of an instance that withholds a tag (`TagWhilePassing`). The catalog has
+/// such a check as passing; only the start of its output, which the agent writes, shows its
+/// purpose.
 pub(crate) fn withholding_check(row: &CheckServiceNode, tag: &str) -> Option<String> {
     let start = format!("Tag {tag:?} is absent");
     row.checks.iter().filter(|check| !check.service_id.is_empty()).find_map(|check| {

@@ -109,8 +109,8 @@ impl Call<'_> {
         token_of(self.state, &self.query, self.headers)
     }
 
-    /// Returns the token that the caller has sent; empty if it has sent none. Anything that outlives
-    /// the request keeps this token, because the default token can change.
+    /// Returns the token that the caller has sent; empty if it has sent none. Anything that
+    /// outlives the request keeps this token, because the default token can change.
     pub(crate) fn sent_token(&self) -> Token {
         sent_token(&self.query, self.headers).unwrap_or_default()
     }

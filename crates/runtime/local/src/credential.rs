@@ -53,8 +53,8 @@ impl Fallbacks {
         self.ending_with(credential, &self.default)
     }
 
-    /// Like [`Self::candidates`], for the reads of an alias check. Only the checks of files may read
-    /// with the agent's token.
+    /// Like [`Self::candidates`], for the reads of an alias check. Only the checks of files may
+    /// read with the agent's token.
     pub(crate) fn readers(&self, credential: &Credential) -> Vec<Token> {
         self.ending_with(credential, &self.agent)
     }
@@ -119,8 +119,8 @@ impl Registry {
         })
     }
 
-    /// Lets the registrations that may have copied a deleted token use the default token alone, which
-    /// saves a denied request for each write.
+    /// Lets the registrations that may have copied a deleted token use the default token alone,
+    /// which saves a denied request for each write.
     pub(crate) fn forget_copies(&mut self, deleted: &Token) {
         let services = self.services.values_mut().map(|it| (&mut it.token, it.may_be_default));
         let checks = self.checks.values_mut().map(|it| (&mut it.token, it.may_be_default));

@@ -3,7 +3,8 @@
 //! `spec` contains the definitions written by users, `build` converts them to catalog records,
 //! `registry` holds them in memory, `store` on disk, and `compare` and `sync` write them to the
 //! catalog. `agent` combines these for the HTTP API and the checks. `tag_checks` derives the tags
-//! that follow a check, `credential` selects the token of a registration, and `ports` chooses ports.
+//! that follow a check, `credential` selects the token of a registration, and `ports` chooses
+//! ports.
 //!
 //! On servers, `sharing` decides which registrations go to the cluster instead, and
 //! `cluster_runner` runs the probes that the leader assigns.

@@ -231,7 +231,9 @@ async fn run(
             () = std::future::ready(()), if is_backlog_due => stream.take_backlog(),
             request = requests.next() => {
                 let Some(request) = request? else { return Ok(()) };
-                if registration.is_local() && Box::pin(crate::open_ports::keep(shared, &stream.proxy, &request)).await {
+                if registration.is_local()
+                    && Box::pin(crate::open_ports::keep(shared, &stream.proxy, &request)).await
+                {
                     stream.replace(shared.local_proxy(&node.id)?)?;
                 }
                 stream.session.handle(request, &node.id)?;
