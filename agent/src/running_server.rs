@@ -44,6 +44,7 @@ fn guard_of(config: &Config) -> Guard {
         } else {
             ::acl::Default::Deny
         },
+        intentions_allow: config.default_intention_allow,
         key_list_policy: config.acl.key_list_policy,
         is_primary: config.primary_datacenter == config.datacenter,
         datacenter: config.datacenter.clone(),

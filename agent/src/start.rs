@@ -609,7 +609,7 @@ fn shared_with_proxies(
         leaf_certificates: Arc::clone(&state.leaf_certificates),
         datacenter: config.datacenter.clone(),
         dns_domain: config.domain.clone(),
-        allows_by_default: config.default_intention_allow.unwrap_or(config.acl.default_allow),
+        default: xds_server::IntentionDefault::new(state.default_intention_allow),
         proxies: Arc::clone(&state.proxies),
         dns,
         audit: state.audit.clone(),
@@ -680,7 +680,8 @@ fn start_interfaces(
         },
         has_mesh: config.connect.enabled,
         has_peering: config.peering.enabled,
-        default_intention_allow: config.default_intention_allow,
+        default_intention_allow: (config.default_intention_allow)
+            .or((!config.acl.default_allow).then_some(false)),
         leaf_certificates: Arc::new(LeafCertCache::new(config.datacenter.clone())),
         proxies: Arc::default(),
         translate_wan_addresses: config.translate_wan_addrs,

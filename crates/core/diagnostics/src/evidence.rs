@@ -169,6 +169,8 @@ pub struct ServerReport {
     pub is_in_memory: bool,
     /// Its treatment of requests that no ACL rule matches.
     pub acl_policy: AclPolicy,
+    /// True if it allows calls that no intention matches; `None` for an earlier version.
+    pub allows_calls: Option<bool>,
     /// Nodes that do not answer its probes, if it is the leader.
     pub silent_nodes: SilentNodes,
     /// True if the cluster has taken its data over from Consul.

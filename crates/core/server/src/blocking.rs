@@ -69,9 +69,9 @@ pub struct Reading {
     pub fencing_token: u64,
     /// True if ACLs removed at least one row.
     pub is_filtered: bool,
-    /// For a read with a view: time at which its token expires, or the latest possible time.
+    /// See [`crate::request::ReadMeta::valid_until`].
     pub valid_until: Option<Timestamp>,
-    /// For a read with a view or of the caller's permissions: hash of the caller's policies.
+    /// See [`crate::request::ReadMeta::permissions`].
     pub permissions: Option<u64>,
 }
 
@@ -120,7 +120,8 @@ where
     let (accessor, permissions, restore_index, wait_max, _slot) = {
         let view = reader.load();
         let caller = requester.caller(&view, &read.query)?;
-        if read.held.and_then(|it| it.permissions).is_some_and(|it| it != caller.policies_hash()) {
+        let held = options.permissions.or_else(|| read.held?.permissions);
+        if held.is_some_and(|it| it != requester.guard.permissions_hash(&caller)) {
             return read.answer(&view);
         }
         let index = read.index(&view, &caller);
@@ -294,6 +295,8 @@ struct Read<'a> {
     form: Form,
     is_waiting: bool,
     held: Option<&'a HeldView>,
+    /// The caller keeps the result, and must know for how long its token may read it.
+    is_kept: bool,
     has_deltas: bool,
 }
 
@@ -302,10 +305,17 @@ impl<'a> Read<'a> {
         shared: &'a ResultCache,
         requester: Requester<'a>,
         options: &'a ReadOptions,
-        query: Query,
+        mut query: Query,
         is_waiting: bool,
     ) -> Result<Self, RequestError> {
         endpoint::check_query(&query)?;
+        if let Query::Ui(
+            UiQuery::Topology { default_allows, .. } | UiQuery::Access { default_allows, .. },
+        ) = &mut query
+        {
+            let servers = requester.guard.settings().defaults();
+            *default_allows = Some(servers.allows_calls(*default_allows));
+        }
         let filter = endpoint::parse_filter(&query, &options.filter)?;
         let has_filter = filter.is_some();
         let filter = filter.filter(|_| !filter::is_expensive(&options.filter));
@@ -314,6 +324,7 @@ impl<'a> Read<'a> {
         let form = options.form;
         Ok(Self {
             held: options.view.as_deref(),
+            is_kept: options.view.is_some() || options.permissions.is_some(),
             has_deltas: options.view.is_some() && has_deltas(options, &query),
             query,
             filter_text,
@@ -481,12 +492,12 @@ impl<'a> Read<'a> {
             self.make(view, caller)?
         };
         let expiration = || caller.token().and_then(|token| token.expiration_time);
-        let valid_until = self.held.map(|_| expiration().unwrap_or(Timestamp(u64::MAX)));
+        let valid_until = self.is_kept.then(|| expiration().unwrap_or(Timestamp(u64::MAX)));
         let is_resolution = matches!(self.query, Query::Acl(AclQuery::CallerPermissions));
         // The token of a prepared query says nothing about the policies of the caller.
-        let is_callers_view =
-            self.held.is_some() && endpoint::own_token(view, &self.query).is_none();
-        let permissions = (is_callers_view || is_resolution).then(|| caller.policies_hash());
+        let is_callers_result = self.is_kept && endpoint::own_token(view, &self.query).is_none();
+        let permissions = (is_callers_result || is_resolution)
+            .then(|| self.requester.guard.permissions_hash(caller));
         Ok(Reading { index, body, fencing_token, is_filtered, valid_until, permissions })
     }
 

@@ -6,7 +6,7 @@ use client::{Error, InstanceChanges};
 use model::CheckServiceNode;
 use parking_lot::Mutex;
 use proxy::Api;
-use proxy::follow::{Resource, follow_text};
+use proxy::follow::{Resource, delay_after, follow_text};
 use proxy::limits::RETRY;
 use tokio::time::{sleep, timeout};
 
@@ -29,7 +29,7 @@ pub(crate) async fn follow<T>(
         interrupted.lock().remove(filter);
         take(changes);
     };
-    let mut failures = 0;
+    let mut backoff = RETRY;
     loop {
         let mut has_worked = false;
         let stream = client.attempt(|client| {
@@ -45,9 +45,11 @@ pub(crate) async fn follow<T>(
         let Some(Err(error)) = Box::pin(stream).await else { continue };
         tracing::warn!(target: "agent::proxy", %error, "a stream of instances has ended, will retry");
         interrupted.lock().insert(filter);
-        failures = if has_worked { 1 } else { failures + 1 };
+        if has_worked {
+            backoff = RETRY;
+        }
         if has_worked || !matches!(error, Error::Broken { .. }) {
-            sleep(RETRY.delay(failures - 1)).await;
+            sleep(delay_after(&error, &mut backoff)).await;
             continue;
         }
         // An agent can lack the memory for a stream, and still answer blocking queries.

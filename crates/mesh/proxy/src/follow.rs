@@ -1,12 +1,16 @@
 //! Follows resources of the agent's API with blocking queries.
 
+use std::hash::{BuildHasher as _, RandomState};
+use std::time::Duration;
+
+use budget::Backoff;
 use client::QueryOptions;
 use model::CheckServiceNode;
 use serde::de::DeserializeOwned;
 use tokio::time::sleep;
 
 use crate::api::Api;
-use crate::limits::RETRY;
+use crate::limits::{OUTAGE_DELAY_MAX, RETRY};
 
 /// A resource of the API.
 pub struct Resource<'a> {
@@ -38,6 +42,15 @@ pub async fn follow<T: DeserializeOwned>(
     .await;
 }
 
+/// Counts a failed request, and returns the delay before the next one.
+pub fn delay_after(error: &client::Error, backoff: &mut Backoff) -> Duration {
+    let delay = backoff.advance();
+    if error.status().is_some_and(|status| status < 500) {
+        return delay;
+    }
+    delay.min(OUTAGE_DELAY_MAX.mul_f64(rand::random_range(0.75..1.0)))
+}
+
 /// Returns the valid rows of a response of `/v1/health`, one at a time.
 pub fn rows(json: &[u8]) -> impl Iterator<Item = CheckServiceNode> {
     let items = model::json_items(json).unwrap_or_default().into_iter();
@@ -49,11 +62,15 @@ pub async fn follow_text(client: &Api, resource: Resource<'_>, mut take: impl Fn
     let Resource { path, name, parameters, datacenter } = resource;
     let mut options = QueryOptions { datacenter: datacenter.to_owned(), ..QueryOptions::default() };
     let mut backoff = RETRY;
+    let (hasher, mut last) = (RandomState::new(), None);
     loop {
         match client.read_text(path, name, parameters, &options).await {
             Ok(found) => {
                 backoff = RETRY;
-                if options.advance(found.index) {
+                // Servers that were rebuilt can have other data at the same index.
+                let hash = hasher.hash_one(&found.rows);
+                let is_other = last.replace(hash) != Some(hash);
+                if options.advance(found.index) || is_other {
                     take(&found.rows);
                 }
                 if options.index == 0 {
@@ -61,7 +78,8 @@ pub async fn follow_text(client: &Api, resource: Resource<'_>, mut take: impl Fn
                 }
             }
             Err(error) => {
-                let retry_in = backoff.advance();
+                options.index = 0;
+                let retry_in = delay_after(&error, &mut backoff);
                 tracing::warn!(target: "agent::proxy", path, name, %error, ?retry_in, "cannot ask the agent, will retry");
                 sleep(retry_in).await;
             }

@@ -127,6 +127,12 @@ impl Identity {
         self.intentions.is_current()
     }
 
+    /// Returns whether it admits callers that no intention names.
+    #[must_use]
+    pub fn allows_by_default(&self) -> bool {
+        self.intentions.allows_by_default()
+    }
+
     async fn tls(&self) -> Result<Arc<Tls>, ConnectionError> {
         self.certificates.current().await.ok_or(ConnectionError::Stopping)
     }

@@ -3,12 +3,14 @@
 //!
 //! If the servers do not know the proxy's token, the copy stays in force, because a restore or a
 //! lagging server can cause that. If the leader confirms that the token was deleted, the proxy
-//! refuses new callers, and closes open connections after a grace period.
+//! refuses new callers, and closes open connections after a grace period. A token that has lost its
+//! permission can get it back with the next edit, so both happen after the grace period.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use client::{Method, QueryOptions};
+use client::{Client, Method, QueryOptions, QueryResponse, Reply};
+use hyper::body::Bytes;
 use model::{ConnectVerdict, Intention, IntentionPolicy, MatchingIntentions, WILDCARD};
 use parking_lot::{Mutex, MutexGuard};
 use serde_json::json;
@@ -18,10 +20,14 @@ use tokio_util::sync::CancellationToken;
 
 use crate::api::Api;
 use crate::error::ConnectionError;
-use crate::limits::{DELETED_TOKEN_GRACE, HANDSHAKE_TIMEOUT, RETRY};
+use crate::follow::delay_after;
+use crate::limits::{DELETED_TOKEN_GRACE, HANDSHAKE_TIMEOUT, RETRY, UNCHANGED_DELAY};
 
 /// Status of a response to a token that may not read the intentions.
 const FORBIDDEN: u16 = 403;
+const OK: u16 = 200;
+/// Header with the default that the proxy enforces.
+const ENFORCED_DEFAULT: &str = "x-concord-default-intention";
 
 /// Decisions about the callers of one service.
 pub(crate) struct Intentions {
@@ -37,13 +43,23 @@ pub(crate) struct Intentions {
 struct State {
     /// `None` until it is read, and while the token may not read it.
     policy: Option<IntentionPolicy>,
+    /// True if the agent allows callers without an intention; `None` while that is unknown.
+    default: Option<bool>,
     /// The last request for the intentions has succeeded.
     is_current: bool,
     /// Time at which the leader first confirmed that the token was deleted.
     deleted_at: Option<Instant>,
+    /// Time since which the leader confirms that the token has lost its permission.
+    lost_at: Option<Instant>,
     /// Open connections by the calling service, with a token that is canceled when it is no longer
     /// allowed.
     open: HashMap<String, (usize, CancellationToken)>,
+}
+
+impl State {
+    fn close_connections(&mut self) {
+        self.open.values_mut().for_each(|(_, denied)| std::mem::take(denied).cancel());
+    }
 }
 
 /// Returns the policy of a proxy that only sees connections.
@@ -103,6 +119,11 @@ impl Intentions {
         self.lock().is_current
     }
 
+    pub(crate) fn allows_by_default(&self) -> bool {
+        let state = self.lock();
+        state.policy.is_some() && state.default == Some(true)
+    }
+
     /// Waits until the intentions are known.
     pub(crate) async fn wait_until_loaded(&self) {
         let loaded = self.loaded.notified();
@@ -145,20 +166,20 @@ impl Intentions {
             self.lock().is_current = loaded.is_ok();
             match loaded {
                 Ok(index) => {
-                    options.advance(index);
+                    self.note_permission(false);
                     backoff = RETRY;
-                    if options.index == 0 {
+                    if !options.advance(index) {
+                        sleep(UNCHANGED_DELAY).await;
+                    } else if options.index == 0 {
                         sleep(RETRY.first).await;
                     }
                 }
                 Err(error) => {
                     // An agent that restarts can have another default.
                     options.index = 0;
-                    if error.status() == Some(FORBIDDEN) {
-                        Box::pin(self.handle_refusal(&error)).await;
-                    }
+                    Box::pin(self.handle_failure(&error)).await;
                     let service = &self.service;
-                    let retry_in = backoff.advance();
+                    let retry_in = delay_after(&error, &mut backoff);
                     tracing::warn!(target: "agent::proxy", service, %error, ?retry_in, "cannot read the intentions, will retry");
                     sleep(retry_in).await;
                 }
@@ -166,15 +187,48 @@ impl Intentions {
         }
     }
 
-    /// Stops admitting callers, unless the token is only unknown.
-    async fn handle_refusal(&self, refusal: &client::Error) {
-        if !refusal.reason().is_token_unknown() {
-            self.lock().policy = None;
-            return;
+    /// Asks whether the token was revoked, if the failure is a refusal.
+    async fn handle_failure(&self, error: &client::Error) {
+        let is_refusal = error.status() == Some(FORBIDDEN);
+        let is_unknown = is_refusal && error.reason().is_token_unknown();
+        self.note_permission(is_refusal && !is_unknown && self.has_lost_permission().await);
+        if is_unknown {
+            let reply = self.client.send(Method::Get, "/v1/acl/token/self", String::new()).await;
+            if reply.is_ok_and(|it| it.header("x-concord-token-deleted") == "true") {
+                self.confirm_deletion();
+            }
         }
-        let reply = self.client.send(Method::Get, "/v1/acl/token/self", String::new()).await;
-        if reply.is_ok_and(|it| it.header("x-concord-token-deleted") == "true") {
-            self.confirm_deletion();
+    }
+
+    /// Returns whether the leader's refusal counts. It does unless the agent is unreachable, or
+    /// reports that a restore or replication lag can be the cause. Consul never reports that.
+    async fn has_lost_permission(&self) -> bool {
+        for name in std::iter::once(&self.service).chain(&self.others) {
+            match self.authorize_stranger(name).await {
+                Ok(reply) if reply.status == FORBIDDEN => {
+                    return reply.header("x-concord-permission-lost") != "false";
+                }
+                // The token only lacks `intention:read`, or the permission for another name.
+                Ok(reply) if reply.status == OK => {}
+                Ok(_) | Err(_) => return false,
+            }
+        }
+        true
+    }
+
+    /// Notes whether the token has lost its permission, and closes the service if that has lasted
+    /// for the grace period.
+    fn note_permission(&self, is_lost: bool) {
+        let mut state = self.lock();
+        state.lost_at = is_lost.then(|| {
+            state.lost_at.unwrap_or_else(|| {
+                tracing::error!(target: "agent::proxy", service = self.service, grace = ?DELETED_TOKEN_GRACE, "the ACL token of this proxy lacks service:write or intention:read for its service, so it will deny all callers; grant the permission");
+                Instant::now()
+            })
+        });
+        if state.lost_at.is_some_and(|since| since.elapsed() >= DELETED_TOKEN_GRACE) {
+            state.policy = None;
+            state.close_connections();
         }
     }
 
@@ -187,7 +241,7 @@ impl Intentions {
             Instant::now()
         });
         if since.elapsed() >= DELETED_TOKEN_GRACE {
-            state.open.values_mut().for_each(|(_, denied)| std::mem::take(denied).cancel());
+            state.close_connections();
         }
     }
 
@@ -197,36 +251,58 @@ impl Intentions {
         let names = Vec::from_iter(names.map(|it| model::qualified_name(it)));
         let mut parameters = vec![("by", "destination")];
         parameters.extend(names.iter().map(|it| ("name", it.as_str())));
-        let found =
-            self.client.read_text("/v1/connect/intentions/match", "", &parameters, options).await?;
+        let found = self.read(&parameters, options).await?;
         let Some(matching) = decode(&found.rows, &names) else {
             tracing::error!(target: "agent::proxy", service = self.service, "the intentions are malformed, denying all callers");
             self.apply(for_connections(MatchingIntentions::default(), false));
             return Ok(found.index);
         };
         let default = self.ask_for_default(&matching.own).await;
-        // The intentions also apply if the agent fails in between.
-        let known = self.lock().policy.as_ref().map(|policy| policy.allows_by_default);
-        let current = default.as_ref().ok().map(|default| default.or(known).unwrap_or(false));
-        if let Some(allows_by_default) = current.or(known) {
+        let allows_by_default = {
+            let mut state = self.lock();
+            if let Ok(default) = &default {
+                state.default = *default;
+            }
+            // The intentions also apply if the agent fails in between.
+            (default.is_ok() || state.policy.is_some()).then_some(state.default == Some(true))
+        };
+        if let Some(allows_by_default) = allows_by_default {
             self.apply(for_connections(matching, allows_by_default));
         }
         default.map(|_| found.index)
     }
 
+    /// Reads the intentions. The agent also ends the wait once its default is not the known one.
+    async fn read(
+        &self,
+        parameters: &[(&str, &str)],
+        options: &QueryOptions,
+    ) -> Result<QueryResponse<Bytes>, client::Error> {
+        let known = self.lock().default.map(|allows| if allows { "allow" } else { "deny" });
+        let read = |client: &Client| {
+            let named = known.and_then(|it| client.clone().with_header(ENFORCED_DEFAULT, it).ok());
+            let client = named.unwrap_or_else(|| client.clone());
+            Box::pin(async move {
+                client.read_text("/v1/connect/intentions/match", "", parameters, options).await
+            })
+        };
+        self.client.run(read).await
+    }
+
     /// Returns whether the agent allows callers without an intention, as [`default_of`] does.
     async fn ask_for_default(&self, matching: &[Intention]) -> Result<Option<bool>, client::Error> {
-        let uri =
-            format!("spiffe://any.consul/ns/default/dc/any/svc/{:032x}", rand::random::<u128>());
-        let body = json!({"Target": self.service, "ClientCertURI": uri, "ClientCertSerial": ""})
-            .to_string();
-        let reply = self
-            .client
-            .send(Method::Post, "/v1/agent/connect/authorize?explain=true", body)
-            .await?
-            .ok()?;
+        let reply = self.authorize_stranger(&self.service).await?.ok()?;
         Ok(serde_json::from_slice(&reply.body)
             .map_or(Some(false), |verdict| default_of(&verdict, matching)))
+    }
+
+    /// Asks the agent about a caller that no intention names.
+    async fn authorize_stranger(&self, target: &str) -> Result<Reply, client::Error> {
+        let uri =
+            format!("spiffe://any.consul/ns/default/dc/any/svc/{:032x}", rand::random::<u128>());
+        let body = json!({"Target": target, "ClientCertURI": uri, "ClientCertSerial": ""});
+        let path = "/v1/agent/connect/authorize?explain=true";
+        self.client.send(Method::Post, path, body.to_string()).await
     }
 
     fn apply(&self, policy: IntentionPolicy) {
@@ -309,6 +385,23 @@ mod tests {
             [true, true, false]
         );
         assert!(intentions.lock().open.is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lost_permission_only_closes_the_service_after_an_unbroken_grace_period() {
+        let client = client::Client::new("127.0.0.1:1").unwrap().into();
+        let intentions = Intentions::new(client, "api".to_owned(), Vec::new());
+        intentions.apply(policy(&json!([]), true));
+        let open = intentions.admit("web").await.unwrap().unwrap();
+        for is_lost in [true, false, true] {
+            intentions.note_permission(is_lost);
+            assert!(intentions.admit("web").await.is_ok() && !open.denied.is_cancelled());
+            sleep(DELETED_TOKEN_GRACE).await;
+        }
+        intentions.note_permission(true);
+        assert!(intentions.admit("web").await.is_err() && open.denied.is_cancelled());
+        intentions.apply(policy(&json!([]), true));
+        assert!(intentions.admit("web").await.unwrap().is_some());
     }
 
     #[tokio::test(start_paused = true)]

@@ -27,6 +27,12 @@ pub const EJECTION: Duration = Duration::from_secs(10);
 pub const RETRY: Backoff =
     Backoff::new(Duration::from_millis(200), Duration::from_secs(10)).with_jitter(0.75..1.0);
 
+/// Longest delay while the agent or its servers do not work, so that their return is noticed soon.
+pub(crate) const OUTAGE_DELAY_MAX: Duration = Duration::from_secs(3);
+
+/// Delay after a blocking query for intentions has returned without a new index.
+pub(crate) const UNCHANGED_DELAY: Duration = Duration::from_secs(1);
+
 /// Interval between probes of the agent, if the proxy can fall back to the servers.
 pub const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -69,5 +75,6 @@ pub const DESTINATION_IDLE: Duration = Duration::from_mins(10);
 /// Targets that a node proxy follows with their own queries. Each needs a connection.
 pub const TARGETS_MAX: usize = 64;
 
-/// Time from the first confirmation that the proxy's token was deleted until it closes connections.
+/// Time from the first confirmation that the proxy's token was deleted, or has lost its permission,
+/// until it closes connections.
 pub(crate) const DELETED_TOKEN_GRACE: Duration = Duration::from_secs(60);

@@ -323,6 +323,9 @@ pub enum Value {
     Unreadable,
     /// The servers refuse the query. Only a known document remains in force.
     Refused,
+    /// The servers have refused the query for a grace period, so a known document is dropped.
+    /// [`Inputs`] keeps it as [`Self::Refused`].
+    Revoked,
     /// The agent has no memory for it. Its changes would be missed, so a known document is dropped.
     TooLarge,
 }
@@ -342,6 +345,7 @@ impl Value {
         earlier.is_none_or(|earlier| match self {
             Self::Unreadable => false,
             Self::Refused => *earlier == Self::Unreadable,
+            Self::Revoked => !matches!(earlier, Self::Refused | Self::Revoked),
             Self::Known(_) | Self::Old(_) | Self::TooLarge => self != earlier,
         })
     }
@@ -354,11 +358,12 @@ impl Inputs {
         if !value.replaces(self.values.get(&key)) {
             return false;
         }
+        let value = if value == Value::Revoked { Value::Refused } else { value };
         let denial = match &value {
             Value::Known(document) => (*document.content() == Content::InvalidEntry)
                 .then_some("a config entry that it cannot decode"),
             Value::TooLarge => key.protects_proxy().then_some("settings that need too much memory"),
-            Value::Old(_) | Value::Unreadable | Value::Refused => None,
+            Value::Old(_) | Value::Unreadable | Value::Refused | Value::Revoked => None,
         };
         match denial {
             Some(reason) => self.denials.insert(Arc::clone(&key), reason),
@@ -452,7 +457,9 @@ impl Inputs {
         match self.values.get(key) {
             Some(Value::Known(_)) => Knowledge::Current,
             Some(Value::Old(_)) => Knowledge::Old,
-            Some(Value::Unreadable | Value::Refused | Value::TooLarge) | None => Knowledge::Unknown,
+            Some(Value::Unreadable | Value::Refused | Value::Revoked | Value::TooLarge) | None => {
+                Knowledge::Unknown
+            }
         }
     }
 

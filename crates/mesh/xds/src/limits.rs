@@ -61,7 +61,8 @@ pub(crate) const ACCESS_BYTES_MAX: usize = 256 << 10;
 /// Notes in the versions of all listeners of a proxy, bytes.
 pub(crate) const NOTES_BYTES_MAX: usize = REQUEST_BYTES_MAX / 4;
 
-/// Time from the first confirmation that a proxy's token was deleted until it denies its callers.
+/// Time from the first confirmation that a proxy's token was deleted, or has lost its permission,
+/// until it denies its callers.
 pub const DELETED_TOKEN_GRACE: Duration = Duration::from_secs(60);
 
 /// Time for which an agent remembers such a token. Envoy retries at least every 30 seconds.
@@ -69,6 +70,9 @@ pub const DELETED_TOKEN_MEMORY: Duration = Duration::from_secs(120);
 
 /// Proxies that an agent lists for one such token. Further ones deny their callers too.
 pub const DELETED_TOKEN_PROXIES_MAX: usize = 16;
+
+/// Services for which an agent measures the grace period of one such token.
+pub const DELETED_TOKEN_SERVICES_MAX: usize = 1024;
 
 /// Duration of a stream with such a token.
 pub const LOCKOUT_STREAM_TIME: Duration = Duration::from_secs(3);

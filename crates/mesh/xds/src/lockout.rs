@@ -1,4 +1,5 @@
-//! Responses that make a proxy deny its callers, for a proxy whose token was deleted.
+//! Responses that make a proxy deny its callers, for a proxy whose token was deleted or has
+//! lost its permission.
 //!
 //! Nothing can be read with that token, and its holder must learn nothing. So the responses only
 //! depend on the resources that the proxy says it has.

@@ -1,27 +1,38 @@
 //! ACL resolution for the agent's own endpoints. A server uses its own state. A client asks a
 //! server and caches the result.
+//!
+//! A down policy can use a cached result of any age. So a client watches each cached token, and
+//! resolves it again when it changes. Until that succeeds, the old result grants nothing.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use ::acl::Default as Policy;
 use bounded_cache::BoundedCache;
-use budget::{Account, Flow, Principal, SizeLimits, Source};
+use budget::{Account, Backoff, Flow, Principal, SizeLimits, Source};
 use config::DownPolicy;
+use futures::future::BoxFuture;
 use model::{NodeName, Timestamp, Token};
 use server::acl::query::CallerPermissions;
 use server::acl::{Caller, CompiledRules, denied, not_found};
-use server::request::{ErrorKind, RequestError};
-use tokio::time::Instant;
+use server::request::{ErrorKind, ReadMeta, RequestError};
+use tokio::time::{Instant, sleep};
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::Backend;
 use crate::authentication::{self, principal};
+use crate::retry::delay_after;
+use crate::token_watch::TokenWatch;
 use crate::tokens::{Tokens, now};
 
 /// Maximum number of tokens that a client agent caches.
 const TOKENS_MAX: usize = 4096;
 /// Age from which cached permissions are checked again if they do not suffice.
 const RECHECK_AGE: Duration = Duration::from_millis(200);
+
+/// Backoff after a token that has changed could not be resolved.
+const RETRY: Backoff =
+    Backoff::new(Duration::from_millis(500), Duration::from_secs(30)).with_jitter(0.5..1.0);
 
 /// Time for which the admission of a request waits for the servers to verify its token.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -54,9 +65,24 @@ impl From<&config::Acl> for ResolverSettings {
 struct CachedPermissions {
     fetched_at: Instant,
     permissions: Result<ParsedPermissions, RequestError>,
+    /// The token had other permissions before, so it may have lost some.
+    had_others: bool,
+    /// `None` for an unknown token.
+    follower: Option<Arc<Follower>>,
+}
+
+/// Watch of a cached token, with the task that resolves it again.
+struct Follower {
+    watch: TokenWatch,
+    _task: AbortOnDropHandle<()>,
 }
 
 impl CachedPermissions {
+    /// Returns whether a server has reported a change of the token since.
+    fn is_outdated(&self) -> bool {
+        self.follower.as_ref().is_some_and(|it| it.watch.has_changed())
+    }
+
     /// Returns its weight in the cache, in which one token of any size fits.
     fn weight(&self) -> usize {
         let caller = self.permissions.as_ref().ok().and_then(|it| it.caller.as_ref().ok());
@@ -73,16 +99,16 @@ struct ParsedPermissions {
 }
 
 impl ParsedPermissions {
-    fn new(permissions: &CallerPermissions, resolver: &Inner) -> Self {
+    /// Parses permissions. The default policy is `deny` if it is for the agent or for the server.
+    fn new(meta: &ReadMeta, permissions: &CallerPermissions, resolver: &Inner) -> Self {
         if permissions.everything {
             return Self { caller: Ok(Caller::everything()), expires: None };
         }
-        let caller = Caller::with_shared_rules(
-            &resolver.compiled,
-            &permissions.rules,
-            &permissions.accessor,
-            resolver.settings.default,
-        );
+        let server_allows = meta.defaults.is_none_or(|it| it.acls_allow);
+        let default = if server_allows { resolver.settings.default } else { Policy::Deny };
+        let compiled = &resolver.compiled[usize::from(default == Policy::Allow)];
+        let caller =
+            Caller::with_shared_rules(compiled, &permissions.rules, &permissions.accessor, default);
         let caller = caller.map(|it| it.with_token_name(&permissions.name));
         Self { caller, expires: permissions.expires }
     }
@@ -102,7 +128,8 @@ struct Inner {
     tokens: Arc<Tokens>,
     backend: Backend,
     cache: BoundedCache<Token, CachedPermissions>,
-    compiled: CompiledRules,
+    /// Rules with the default `deny`, and those with `allow`.
+    compiled: [CompiledRules; 2],
 }
 
 impl AclResolver {
@@ -123,7 +150,9 @@ impl AclResolver {
                 SizeLimits::get().permissions_bytes_max,
                 CachedPermissions::weight,
             ),
-            compiled: CompiledRules::for_cache(SizeLimits::get().permissions_bytes_max),
+            compiled: std::array::from_fn(|_| {
+                CompiledRules::for_cache(SizeLimits::get().permissions_bytes_max)
+            }),
         }))
     }
 
@@ -175,13 +204,12 @@ impl AclResolver {
         if inner.tokens.is_recovery(token) {
             let rules = vec![::acl::agent_recovery_rules(&inner.node)];
             let permissions = CallerPermissions { rules, ..CallerPermissions::default() };
-            return ParsedPermissions::new(&permissions, inner).into_caller();
+            return ParsedPermissions::new(&ReadMeta::default(), &permissions, inner).into_caller();
         }
         if let Some(caller) = inner.backend.caller(token) {
             return Ok(caller);
         }
-        let cached = inner.cache.get(token);
-        match cached {
+        match inner.cache.get(token).filter(|cached| !cached.is_outdated()) {
             Some(cached) if cached.fetched_at.elapsed() < inner.settings.ttl => {
                 cached.permissions?.into_caller()
             }
@@ -204,13 +232,13 @@ impl AclResolver {
             {
                 cached.permissions?.into_caller()
             }
-            cached => match self.fetch(token).await {
+            _ => match self.fetch(token).await {
                 Ok(permissions) => permissions.into_caller(),
                 // Any caller can exhaust a limit while the servers work.
                 Err(error) if matches!(error.kind, ErrorKind::Denied | ErrorKind::Busy) => {
                     Err(error)
                 }
-                Err(error) => self.apply_down_policy(cached, &error),
+                Err(error) => self.apply_down_policy(inner.cache.get(token), &error),
             },
         }
     }
@@ -222,7 +250,8 @@ impl AclResolver {
         token: &Token,
     ) -> Result<Caller, RequestError> {
         let asked = self.0.backend.send(datacenter, token.clone(), authentication::request());
-        ParsedPermissions::new(&asked.await?.1, &self.0).into_caller()
+        let (meta, permissions) = asked.await?;
+        ParsedPermissions::new(&meta, &permissions, &self.0).into_caller()
     }
 
     pub(crate) fn backend(&self) -> &Backend {
@@ -283,39 +312,86 @@ impl AclResolver {
             "failed to resolve a token because no server is reachable; applying the down policy"
         );
         match (self.0.settings.down_policy, cached) {
+            (_, Some(cached)) if cached.is_outdated() => Err(unverified(error)),
+            (DownPolicy::Allow, Some(cached)) if cached.had_others => {
+                cached.permissions?.into_caller()
+            }
             (DownPolicy::Allow, _) => Ok(Caller::everything()),
             (DownPolicy::ExtendCache | DownPolicy::AsyncCache, Some(cached)) => {
                 cached.permissions?.into_caller()
             }
             (DownPolicy::Deny, _) | (DownPolicy::ExtendCache | DownPolicy::AsyncCache, None) => {
-                let message = format!(
-                    "{}: this agent cannot verify the token with a server: {error}",
-                    denied()
-                );
-                Err(RequestError::new(ErrorKind::Denied, message))
+                Err(unverified(error))
             }
         }
     }
 
     async fn fetch(&self, token: &Token) -> Result<ParsedPermissions, RequestError> {
-        let read = authentication::request();
+        let entry = self.resolve(token).await?;
+        let permissions = entry.permissions.clone();
+        self.store(token, entry);
+        permissions
+    }
+
+    /// Asks a server about a token. Only fails if that gives no result.
+    async fn resolve(&self, token: &Token) -> Result<CachedPermissions, RequestError> {
         // The age counts from the request, so that a late response does not outlive a revocation
         // for longer.
         let fetched_at = Instant::now();
-        let permissions = match self.0.backend.send("", token.clone(), read).await {
-            Ok((_, permissions)) => match ParsedPermissions::new(&permissions, &self.0) {
-                ParsedPermissions { caller: Err(error), .. } if error.kind == ErrorKind::Busy => {
-                    return Err(error);
-                }
-                parsed => Ok(parsed),
-            },
-            Err(error) if error.kind == ErrorKind::Denied => Err(not_found()),
-            Err(error) => return Err(error),
-        };
-        self.0.cache.insert(
-            token.clone(),
-            CachedPermissions { fetched_at, permissions: permissions.clone() },
-        );
-        permissions
+        let (permissions, hash) =
+            match self.0.backend.send("", token.clone(), authentication::request()).await {
+                Ok((meta, found)) => match ParsedPermissions::new(&meta, &found, &self.0) {
+                    ParsedPermissions { caller: Err(error), .. }
+                        if error.kind == ErrorKind::Busy =>
+                    {
+                        return Err(error);
+                    }
+                    parsed => (Ok(parsed), meta.permissions),
+                },
+                Err(error) if error.kind == ErrorKind::Denied => (Err(not_found()), None),
+                Err(error) => return Err(error),
+            };
+        let watch = hash.and_then(|hash| self.0.backend.0.watch_token("", token, hash));
+        let follower = watch.map(|watch| {
+            let task = tokio::spawn(follow(Arc::downgrade(&self.0), token.clone(), watch.clone()));
+            Arc::new(Follower { watch, _task: AbortOnDropHandle::new(task) })
+        });
+        Ok(CachedPermissions { fetched_at, permissions, had_others: false, follower })
     }
+
+    fn store(&self, token: &Token, mut entry: CachedPermissions) {
+        if let Some(old) = self.0.cache.get(token) {
+            if old.fetched_at > entry.fetched_at {
+                return;
+            }
+            entry.had_others = old.had_others || old.is_outdated();
+        }
+        self.0.cache.insert(token.clone(), entry);
+    }
+}
+
+fn unverified(cause: &RequestError) -> RequestError {
+    let message =
+        format!("{}: this agent cannot verify the token with a server: {cause}", denied());
+    RequestError::new(ErrorKind::Denied, message)
+}
+
+/// Replaces the cached permissions of a token once they change, so that the token keeps its
+/// remaining access in an outage.
+fn follow(resolver: Weak<Inner>, token: Token, mut watch: TokenWatch) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        watch.changed().await;
+        let mut backoff = RETRY;
+        while let Some(resolver) = resolver.upgrade().map(AclResolver) {
+            match Box::pin(resolver.resolve(&token)).await {
+                Ok(entry) if entry.permissions.is_ok() => return resolver.store(&token, entry),
+                // With the outdated entry, the next request asks again. The token may be back then.
+                Ok(_) => return,
+                Err(error) => {
+                    drop(resolver);
+                    sleep(delay_after(&error, &mut backoff)).await;
+                }
+            }
+        }
+    })
 }

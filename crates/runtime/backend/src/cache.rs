@@ -10,6 +10,7 @@ use budget::{Backoff, RequestContext};
 use bytes::Bytes;
 use model::{CheckServiceNode, Token};
 use parking_lot::Mutex;
+use server::acl::not_found;
 use server::operation::{self, Decoder};
 use server::request::{
     Body, Consistency, ErrorKind, Form, Query, ReadMeta, ReadOptions, RequestError, Response, Rows,
@@ -19,7 +20,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::Backend;
-use crate::retry::is_refusal;
+use crate::retry::{delay_after, is_refusal};
 
 /// Maximum number of cached results.
 const ENTRIES_MAX: usize = 2048;
@@ -112,6 +113,11 @@ impl CachedResult {
     #[must_use]
     pub fn age(&self) -> Duration {
         self.lost.map_or(Duration::ZERO, |(age, at)| age + at.elapsed())
+    }
+
+    /// Returns whether its token has expired while no server can report that.
+    fn has_expired_token(&self) -> bool {
+        self.lost.is_some() && self.meta.valid_until.is_some_and(|end| end <= crate::tokens::now())
     }
 
     /// Returns the revision of the result that replaces this one.
@@ -273,6 +279,7 @@ impl ResponseCache {
         loop {
             let is_late = Instant::now() >= deadline;
             match &*seen.borrow_and_update() {
+                Some(Ok(held)) if held.has_expired_token() => return Err(not_found()),
                 Some(Ok(held)) if is_late || is_changed(held) => {
                     count(kind(&key.query), if is_first { "hit" } else { "miss_new" });
                     return Ok(Some((held.clone(), is_first)));
@@ -379,14 +386,14 @@ struct Follower {
 
 impl Follower {
     async fn run(self) {
-        // Index of the cached result, and the time at which it arrived.
-        let mut held: Option<(u64, Instant)> = None;
+        // Metadata of the cached result, and the time at which it arrived.
+        let mut held: Option<(ReadMeta, Instant)> = None;
         let mut is_current = false;
         let mut backoff = RETRY;
         let mut paced_until = Instant::now();
         loop {
             let response = tokio::select! {
-                response = self.refresh(held.map(|(index, _)| index), is_current) => response,
+                response = self.refresh(held.map(|(meta, _)| meta), is_current) => response,
                 () = self.idle() => return,
             };
             match (response, held) {
@@ -394,7 +401,7 @@ impl Follower {
                     fetched(kind(&self.key.query));
                     let age = Duration::from_millis(meta.last_contact_ms);
                     is_current = held.is_some() || age <= STALE_MAX;
-                    (held, backoff) = (Some((meta.index, Instant::now())), RETRY);
+                    (held, backoff) = (Some((meta, Instant::now())), RETRY);
                     if !self.publish(meta, body, (!is_current).then_some(age)) {
                         return;
                     }
@@ -412,7 +419,7 @@ impl Follower {
                     is_current = false;
                     self.lose(NOTICE_MAX.min(arrived.elapsed()));
                     tokio::select! {
-                        () = sleep(backoff.advance()) => {}
+                        () = sleep(delay_after(&error, &mut backoff)) => {}
                         () = self.idle() => return,
                     }
                 }
@@ -424,20 +431,26 @@ impl Follower {
         }
     }
 
-    /// Returns the successor of the result with the index `held`. Only a current result waits for a
+    /// Returns the successor of the result `held`. Only a current result waits for a
     /// change, because the index of another one may belong to a state that no longer exists.
     async fn refresh(
         &self,
-        held: Option<u64>,
+        held: Option<ReadMeta>,
         is_current: bool,
     ) -> Result<(ReadMeta, CachedBody), RequestError> {
         let stale = ReadOptions { consistency: Consistency::Stale, ..ReadOptions::default() };
         let Some(held) = held else { return self.fetch(stale).await };
-        let min_index = if is_current { held } else { 0 };
+        let min_index = if is_current { held.index } else { 0 };
         let max_stale_ms = Some(STALE_MAX.as_millis() as u64);
-        match self.fetch(ReadOptions { min_index, max_stale_ms, ..stale }).await? {
-            (meta, _) if meta.index < held => {}
+        let permissions = held.permissions;
+        let options = ReadOptions { min_index, max_stale_ms, permissions, ..stale };
+        let found = match self.fetch(options).await? {
+            (meta, _) if meta.index < held.index => meta.permissions,
             response => return Ok(response),
+        };
+        if found != permissions {
+            // That server answers at once for as long as it disagrees with the leader.
+            sleep(RETRY.first).await;
         }
         // Only the leader knows whether the state was replaced, or that server is behind.
         self.fetch(ReadOptions::default()).await
@@ -448,6 +461,7 @@ impl Follower {
             wait_ms: WAIT_MS,
             filter: self.key.filter.clone(),
             form: self.key.form,
+            permissions: options.permissions.or(Some(0)),
             ..options
         };
         let read = operation::read(options, self.key.query.clone());

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::ca_client::{self, KnownRoots, Roots, WAIT};
-use crate::retry::is_refusal;
+use crate::retry::{delay_after, is_refusal};
 use crate::{Backend, cache};
 
 /// Bounds of the maximum number of cached certificates. Each dataplane has its own token, and so
@@ -292,6 +292,7 @@ impl Renewer {
                 Err(error) => {
                     let service = self.holder.name();
                     tracing::warn!(target: "agent::leaf", %error, service, "failed to renew a certificate, will retry");
+                    let delay = delay_after(&error, &mut backoff);
                     if held
                         .as_ref()
                         .is_some_and(|held: &CurrentLeaf| held.ends <= SystemTime::now())
@@ -300,7 +301,7 @@ impl Renewer {
                     }
                     // Fetch the CA roots again instead of waiting for a change.
                     roots_index = 0;
-                    sleep(backoff.advance()).await;
+                    sleep(delay).await;
                 }
             }
         }

@@ -20,7 +20,10 @@ pub mod pipeline;
 pub mod query_cache;
 pub mod rate_limit;
 pub mod retry;
+#[cfg(test)]
+mod revocation_tests;
 pub mod token_header;
+pub mod token_watch;
 pub mod tokens;
 pub mod transfer;
 
@@ -36,6 +39,7 @@ use server::operation::Operation;
 use server::request::{ErrorKind, Request, RequestError, Response};
 use telemetry::Counter;
 
+use token_watch::TokenWatch;
 use transfer::{Piece, Pull, Push};
 
 static CALLS: Counter = Counter::new("client.rpc");
@@ -70,6 +74,12 @@ pub trait RequestHandler: Send + Sync {
     /// Returns whether the checks of a client agent have found that no server answers.
     fn is_offline(&self) -> bool {
         false
+    }
+
+    /// Watches a token whose result was read with these permissions. Returns `None` on a server,
+    /// which can check each token in its own state.
+    fn watch_token(&self, _datacenter: &str, _token: &Token, _held: u64) -> Option<TokenWatch> {
+        None
     }
 }
 

@@ -3,14 +3,27 @@
 //! Unlike the results in `cache`, they cannot be kept up to date. The age of a result is the time
 //! since its execution, and the caller limits it. With ACLs, a query is also executed again after
 //! `acl.token_ttl`, because its token may have lost access.
+//!
+//! An outage extends that time, so a result must not outlive a revocation even if nobody asks for
+//! it. A task executes the query again when its token changes. If the agent cannot watch that token,
+//! for example because the query has its own, the task does so after each `acl.token_ttl`.
 
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use bounded_cache::BoundedCache;
+use budget::{Backoff, RequestContext};
+use futures::future::BoxFuture;
 use model::{QueryExecution, Token};
 use parking_lot::Mutex;
-use server::request::{ExecuteQuery, ReadMeta};
+use server::operation;
+use server::request::{Consistency, ExecuteQuery, ReadMeta, ReadOptions, RequestError};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::Backend;
+use crate::retry::{delay_after, is_refusal};
+use crate::token_watch::TokenWatch;
 
 /// Maximum memory of the cached results, in bytes.
 const BYTES_MAX: usize = 32 << 20;
@@ -20,11 +33,16 @@ const ENTRIES_MAX: usize = 4096;
 const WEIGHT_MIN: usize = BYTES_MAX / ENTRIES_MAX;
 /// Time after which an unused result expires.
 const IDLE_MAX: Duration = Duration::from_secs(600);
+/// Shortest interval between the executions in the background for a token without a watch.
+const POLL_MIN: Duration = Duration::from_secs(5);
+/// Backoff after such an execution has failed.
+const RETRY: Backoff =
+    Backoff::new(Duration::from_secs(1), Duration::from_secs(30)).with_jitter(0.5..1.0);
 
 /// Cached result of an execution.
 #[derive(Clone, Debug)]
 pub struct Execution {
-    /// Metadata of the result.
+    /// Metadata of the result, from a read with [`ReadOptions::permissions`].
     pub meta: ReadMeta,
     /// Result.
     pub found: Arc<QueryExecution>,
@@ -54,14 +72,27 @@ struct Entry {
     used: Mutex<Instant>,
     /// Time of the execution, or of the last attempt that reached no server.
     checked: Mutex<Instant>,
+    watch: Option<TokenWatch>,
+    /// Task that executes the query again; `None` without ACLs.
+    _task: Option<AbortOnDropHandle<()>>,
 }
 
+impl Entry {
+    /// Returns whether its token has changed or expired.
+    fn is_revoked(&self) -> bool {
+        self.watch.as_ref().is_some_and(TokenWatch::has_changed)
+            || self.execution.meta.valid_until.is_some_and(|end| end <= crate::tokens::now())
+    }
+}
+
+type Entries = BoundedCache<Key, Arc<Entry>>;
+
 /// Cached prepared query results of an agent.
-pub struct QueryCache(BoundedCache<Key, Arc<Entry>>);
+pub struct QueryCache(Arc<Entries>);
 
 impl Default for QueryCache {
     fn default() -> Self {
-        Self(BoundedCache::weighted(BYTES_MAX, |entry| entry.bytes.max(WEIGHT_MIN)))
+        Self(Arc::new(Entries::weighted(BYTES_MAX, |entry| entry.bytes.max(WEIGHT_MIN))))
     }
 }
 
@@ -79,7 +110,7 @@ impl QueryCache {
     ) -> Option<Execution> {
         let entry = self.0.get(&Key::new(datacenter, token, query))?;
         let checked = *entry.checked.lock();
-        if token_ttl.is_some_and(|ttl| checked.elapsed() >= ttl) {
+        if token_ttl.is_some_and(|ttl| checked.elapsed() >= ttl) || entry.is_revoked() {
             return None;
         }
         let mut used = entry.used.lock();
@@ -104,21 +135,98 @@ impl QueryCache {
         }
     }
 
-    /// Caches a result unless it would fill the cache by itself.
+    /// Caches a result unless it would fill the cache by itself. `token_ttl` is `None` without
+    /// ACLs.
     pub fn insert(
         &self,
         datacenter: &str,
         token: &Token,
         query: &ExecuteQuery,
         execution: Execution,
+        (backend, token_ttl): (&Backend, Option<Duration>),
     ) {
+        let key = Key::new(datacenter, token, query);
+        let entries = Arc::downgrade(&self.0);
+        Follower { entries, backend: backend.clone(), key, token_ttl }
+            .store(execution, Instant::now());
+    }
+}
+
+/// Keeps the result of one key within the permissions of its token.
+#[derive(Clone)]
+struct Follower {
+    entries: Weak<Entries>,
+    backend: Backend,
+    key: Key,
+    token_ttl: Option<Duration>,
+}
+
+impl Follower {
+    /// Stores a result whose last use was at `used`. That ends the task of the previous result.
+    fn store(&self, execution: Execution, used: Instant) {
+        let Some(entries) = self.entries.upgrade() else { return };
+        let Key { datacenter, token, .. } = &self.key;
+        // The servers can have ACLs before this agent has.
+        let watch = (execution.meta.permissions)
+            .filter(|hash| self.token_ttl.is_some() || *hash != 0)
+            .and_then(|hash| self.backend.0.watch_token(datacenter, &Token::new(token), hash));
+        let task = (watch.is_some() || self.token_ttl.is_some())
+            .then(|| AbortOnDropHandle::new(tokio::spawn(self.clone().run(watch.clone()))));
         let entry = Entry {
             checked: Mutex::new(execution.at),
             bytes: usize::try_from(server::cost::weight(&*execution.found)).unwrap_or(usize::MAX),
             execution,
-            used: Mutex::new(Instant::now()),
+            used: Mutex::new(used),
+            watch,
+            _task: task,
         };
-        self.0.insert(Key::new(datacenter, token, query), Arc::new(entry));
+        entries.insert(self.key.clone(), Arc::new(entry));
+    }
+
+    /// Replaces the result when that is due, and removes it once it is refused or unused.
+    fn run(self, watch: Option<TokenWatch>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            if let Some(mut watch) = watch {
+                while timeout(IDLE_MAX, watch.changed()).await.is_err() && self.used().is_some() {}
+            } else {
+                sleep(self.token_ttl.unwrap_or_default().clamp(POLL_MIN, IDLE_MAX)).await;
+            }
+            let mut backoff = RETRY;
+            while let Some(used) = self.used() {
+                let at = Instant::now();
+                match Box::pin(self.execute()).await {
+                    // The instances in a silent datacenter may still work.
+                    Ok((meta, _)) if meta.is_incomplete => sleep(backoff.advance()).await,
+                    Ok((meta, found)) => {
+                        return self.store(Execution { meta, found: Arc::new(found), at }, used);
+                    }
+                    Err(error) if is_refusal(&error) => break,
+                    Err(error) => sleep(delay_after(&error, &mut backoff)).await,
+                }
+            }
+            if let Some(entries) = self.entries.upgrade() {
+                entries.remove_if(&self.key, |_| true);
+            }
+        })
+    }
+
+    /// Returns the time of the last use; `None` if the result has expired.
+    fn used(&self) -> Option<Instant> {
+        let used = *self.entries.upgrade()?.get(&self.key)?.used.lock();
+        (used.elapsed() < IDLE_MAX).then_some(used)
+    }
+
+    async fn execute(&self) -> Result<(ReadMeta, QueryExecution), RequestError> {
+        let Key { datacenter, token, query } = &self.key;
+        let options = ReadOptions {
+            consistency: Consistency::Stale,
+            permissions: Some(0),
+            ..ReadOptions::default()
+        };
+        let query = ExecuteQuery { seed: rand::random(), ..query.clone() };
+        let read = operation::execute_query(query).with(options);
+        let context = RequestContext { is_background: true, ..RequestContext::default() };
+        context.scope(self.backend.send(datacenter, Token::new(token), read)).await
     }
 }
 
@@ -130,6 +238,12 @@ mod tests {
         ExecuteQuery { id_or_name: "q".to_owned(), seed, limit, ..ExecuteQuery::default() }
     }
 
+    /// Caches a result on an agent without ACLs.
+    fn insert(cache: &QueryCache, dc: &str, token: &Token, query: &ExecuteQuery, found: Execution) {
+        let backend = Backend::new(crate::revocation_tests::Servers::new());
+        cache.insert(dc, token, query, found, (&backend, None));
+    }
+
     fn execution(bytes: usize) -> Execution {
         let found = QueryExecution { service: "a".repeat(bytes), ..QueryExecution::default() };
         Execution { meta: ReadMeta::default(), found: Arc::new(found), at: Instant::now() }
@@ -139,7 +253,7 @@ mod tests {
     fn repeated_queries_of_the_same_caller_hit_the_cache_until_it_expires() {
         let cache = QueryCache::default();
         let token = Token::new("secret");
-        cache.insert("dc1", &token, &query(1, 0), execution(0));
+        insert(&cache, "dc1", &token, &query(1, 0), execution(0));
         assert!(
             cache.find("dc1", &token, &query(2, 0), None, None).is_some(),
             "the seed does not matter"
@@ -166,7 +280,7 @@ mod tests {
             at: Instant::now().checked_sub(ttl).expect("the machine ran that long"),
             ..execution(0)
         };
-        cache.insert("", &token, &wanted, old);
+        insert(&cache, "", &token, &wanted, old);
         assert!(cache.find("", &token, &wanted, None, Some(ttl)).is_none());
         cache.failed("", &token, &wanted, false);
         cache.failed("", &token, &wanted, true);
@@ -180,16 +294,16 @@ mod tests {
     fn the_cache_size_is_limited() {
         let cache = QueryCache::default();
         let token = Token::default();
-        cache.insert("", &token, &query(0, 1), execution(BYTES_MAX / 2));
+        insert(&cache, "", &token, &query(0, 1), execution(BYTES_MAX / 2));
         assert!(cache.find("", &token, &query(0, 1), None, None).is_some());
-        cache.insert("", &token, &query(0, 2), execution(BYTES_MAX / 2 + 1));
-        cache.insert("", &token, &query(0, 3), execution(BYTES_MAX + 1));
+        insert(&cache, "", &token, &query(0, 2), execution(BYTES_MAX / 2 + 1));
+        insert(&cache, "", &token, &query(0, 3), execution(BYTES_MAX + 1));
         assert!(cache.find("", &token, &query(0, 1), None, None).is_none(), "it made room");
         assert!(cache.find("", &token, &query(0, 2), None, None).is_some());
         assert!(cache.find("", &token, &query(0, 3), None, None).is_none(), "it is too large");
         let cache = QueryCache::default();
         for limit in 0..ENTRIES_MAX + 100 {
-            cache.insert("", &token, &query(0, limit), execution(1));
+            insert(&cache, "", &token, &query(0, limit), execution(1));
         }
         let found = (0..ENTRIES_MAX + 100)
             .filter_map(|limit| cache.find("", &token, &query(0, limit), None, None));

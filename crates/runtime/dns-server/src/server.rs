@@ -480,7 +480,7 @@ impl Resolver<'_> {
         if let Some(execution) = cached() {
             return Ok(execution.found);
         }
-        let at = Instant::now();
+        let at = tokio::time::Instant::now();
         match self.read(datacenter, operation::execute_query(wanted.clone())).await {
             Err(error) => {
                 cache.failed(datacenter, &token, &wanted, !is_refusal(&error));
@@ -497,6 +497,7 @@ impl Resolver<'_> {
                         &token,
                         &wanted,
                         Execution { meta, found: Arc::clone(&found), at },
+                        (&self.backend, token_ttl),
                     );
                 }
                 Ok(found)
@@ -635,6 +636,7 @@ impl Resolver<'_> {
             // The cache has its own limit for the age.
             survives_outage: !self.freshness.uses_cache || self.freshness.cache_age_max.is_none(),
             needs_only_node: true,
+            permissions: self.freshness.uses_cache.then_some(0),
             ..ReadOptions::default()
         };
         let read = self.backend.send(datacenter, token, query.with(options));

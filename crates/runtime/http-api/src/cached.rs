@@ -144,11 +144,13 @@ impl Call<'_> {
     /// Caches the result of a prepared query, if it is complete and the client uses the cache.
     pub fn cache_execution(&self, query: &ExecuteQuery, execution: &Execution) {
         if self.query.has("cached") && self.state.use_cache && !execution.meta.is_incomplete {
+            let acls = self.state.acl_resolver.settings();
             self.state.query_cache.insert(
                 self.query.text("dc"),
                 &self.token(),
                 query,
                 execution.clone(),
+                (&self.state.backend, acls.enabled.then_some(acls.ttl)),
             );
         }
     }

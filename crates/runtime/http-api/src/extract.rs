@@ -189,6 +189,7 @@ impl Call<'_> {
             page: Page::default(),
             needs_source: false,
             view: None,
+            permissions: None,
             survives_outage: !self.query.has("cached"),
             needs_only_node: false,
             awaits_index: false,

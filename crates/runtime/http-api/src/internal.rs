@@ -53,7 +53,7 @@ pub async fn search(call: &mut Call<'_>) -> HttpResult {
 /// Returns the callers and upstreams of a service, with their health and access.
 pub async fn topology(call: &mut Call<'_>) -> HttpResult {
     let service = ServiceName::new(call.name("Missing service name")?);
-    let default_allows = call.state.default_intention_allow;
+    let default_allows = crate::mesh::own_default(call);
     list(call, UiQuery::Topology { service, default_allows }).await
 }
 
@@ -64,7 +64,7 @@ pub async fn access(call: &mut Call<'_>) -> HttpResult {
     if source.is_empty() || destination.is_empty() {
         return Err(Failure::bad_request("the parameters source and destination are required"));
     }
-    let default_allows = call.state.default_intention_allow;
+    let default_allows = crate::mesh::own_default(call);
     list(call, UiQuery::Access { source, destination, default_allows }).await
 }
 

@@ -123,8 +123,8 @@ pub struct HttpState {
     pub has_mesh: bool,
     /// True if peering with other clusters is enabled.
     pub has_peering: bool,
-    /// Default for connections without a matching intention; `None` if the ACL default policy
-    /// decides.
+    /// This agent's own default for connections without a matching intention; see
+    /// [`server::request::acl::Defaults::allows_calls`].
     pub default_intention_allow: Option<bool>,
     /// Cache of leaf certificates requested through this agent.
     pub leaf_certificates: Arc<LeafCertCache>,

@@ -1,17 +1,17 @@
 //! `/v1/query`.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use backend::query_cache::Execution;
 use http::header::HeaderValue;
 use http::{Method, StatusCode};
-use model::{NodeName, PreparedQuery};
+use model::{NodeName, PreparedQuery, QueryExecution};
 use serde::Serialize;
 use server::operation;
 use server::request::{
     Consistency, ExecuteQuery, Query, QueryChange, QuerySource, ReadMeta, Write,
 };
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::cached::mark_hit;
@@ -130,7 +130,8 @@ async fn explain(call: &Call<'_>, id_or_name: &str) -> HttpResult {
 }
 
 async fn execute(call: &Call<'_>, id_or_name: &str) -> HttpResult {
-    let options = call.read_options_of_all()?;
+    let mut options = call.read_options_of_all()?;
+    options.permissions = call.query.has("cached").then_some(0);
     let limit = match call.query.text("limit") {
         "" => 0,
         text => {
@@ -155,26 +156,29 @@ async fn execute(call: &Call<'_>, id_or_name: &str) -> HttpResult {
     // The header contains the requested consistency mode.
     let consistency = options.consistency;
     let hit = |cached: Execution| {
-        let reply = WithQueryMeta::reply(&*cached.found, &ReadMeta { consistency, ..cached.meta })?;
+        let reply = execution_reply(call, &cached.found, &ReadMeta { consistency, ..cached.meta })?;
         Ok(mark_hit(reply, cached.at.elapsed()))
     };
     if let Some(cached) = call.cached_execution(&wanted)? {
         return hit(cached);
     }
-    let (meta, mut found) = match call.read(options, operation::execute_query(wanted.clone())).await
-    {
+    let (meta, found) = match call.read(options, operation::execute_query(wanted.clone())).await {
         Ok(read) => read,
         Err(failure) => {
             let cached = call.execution_after(&failure, &wanted)?;
             return cached.map_or_else(|| Err(failure.with_read_headers_unless_missing()), hit);
         }
     };
-    if call.state.translate_wan_addresses && found.datacenter != call.state.datacenter {
-        found = with_wan_addresses(found);
-    }
     let execution = Execution { meta, found: Arc::new(found), at: Instant::now() };
     call.cache_execution(&wanted, &execution);
-    Ok(call.mark_uncached(WithQueryMeta::reply(&*execution.found, &meta)?))
+    Ok(call.mark_uncached(execution_reply(call, &execution.found, &meta)?))
+}
+
+fn execution_reply(call: &Call<'_>, found: &QueryExecution, meta: &ReadMeta) -> HttpResult {
+    if call.state.translate_wan_addresses && found.datacenter != call.state.datacenter {
+        return WithQueryMeta::reply(&with_wan_addresses(found.clone()), meta);
+    }
+    WithQueryMeta::reply(found, meta)
 }
 
 /// Parses a limit; negative values disable it.

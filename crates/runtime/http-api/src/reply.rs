@@ -38,6 +38,7 @@ const FILTERED_BY_ACLS: HeaderName = HeaderName::from_static("x-consul-results-f
 const ERROR_REASON: HeaderName = HeaderName::from_static(model::ERROR_REASON_HEADER);
 const FENCING_TOKEN: HeaderName = HeaderName::from_static("x-concord-fencing-token");
 const TOKEN_DELETED: HeaderName = HeaderName::from_static("x-concord-token-deleted");
+const PERMISSION_LOST: HeaderName = HeaderName::from_static("x-concord-permission-lost");
 const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 
 /// Response of a handler, including 404 for a missing object.
@@ -340,6 +341,14 @@ impl Failure {
     #[must_use]
     pub fn with_deleted_token(mut self) -> Self {
         self.headers.push((TOKEN_DELETED, HeaderValue::from_static("true")));
+        self
+    }
+
+    /// Reports whether the leader confirms that the caller's token has lost the permission.
+    #[must_use]
+    pub fn with_lost_permission(mut self, is_lost: bool) -> Self {
+        let value = HeaderValue::from_static(if is_lost { "true" } else { "false" });
+        self.headers.push((PERMISSION_LOST, value));
         self
     }
 

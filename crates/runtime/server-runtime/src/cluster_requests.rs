@@ -118,6 +118,7 @@ impl Server {
                 | Cluster::RestoreSnapshot
                 | Cluster::Restore(_)
                 | Cluster::IsTokenDeleted
+                | Cluster::HasLostPermission(_)
                 | Cluster::RaftConfiguration { stale: false }
                 | Cluster::RemovePeer { .. }
                 | Cluster::TransferLeader { .. }
@@ -237,6 +238,10 @@ impl Server {
             Cluster::Restore(request) => Box::pin(self.handle_restore(token, request)).await,
             Cluster::IsTokenDeleted => {
                 Box::pin(self.is_token_deleted(token)).await.map(Response::IsTokenDeleted)
+            }
+            Cluster::HasLostPermission(needed) => {
+                let is_lost = Box::pin(self.has_lost_permission(token, needed));
+                is_lost.await.map(Response::HasLostPermission)
             }
             Cluster::Leader
             | Cluster::Availability

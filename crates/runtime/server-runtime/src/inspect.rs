@@ -180,6 +180,7 @@ impl Server {
                 (true, acl::Default::Allow) => AclPolicy::Allow,
                 (true, acl::Default::Deny) => AclPolicy::Deny,
             },
+            allows_calls: Some(acl.defaults().allows_calls(None)),
             has_switched: view
                 .migration()
                 .is_some_and(|it| it.phase == model::MigrationPhase::Switched),

@@ -20,6 +20,7 @@ mod history_reads;
 mod inspect;
 pub mod leader;
 pub mod login;
+mod lost_permission;
 pub mod membership;
 mod metrics;
 mod migration;

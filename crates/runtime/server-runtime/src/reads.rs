@@ -8,8 +8,8 @@ use model::{ErrorReason, Token};
 use rpc::limits::ROUTE_CHECK_INTERVAL;
 use server::blocking::{self, Reading, Requester};
 use server::request::{
-    Action, Body, Consistency, Expense, Query, ReadMeta, ReadOptions, Request, RequestError,
-    Response, Rows,
+    Action, Body, Consistency, Expense, MeshQuery, Query, ReadMeta, ReadOptions, Request,
+    RequestError, Response, Rows,
 };
 use server::{acl, endpoint};
 
@@ -274,7 +274,13 @@ impl Server {
     ) -> Response {
         metrics::answered(query, &reading.body, started);
         let session = if let Query::Session { id } = query { Some(id) } else { None };
+        let shows_defaults = matches!(
+            query,
+            Query::Acl(acl::AclQuery::CallerPermissions)
+                | Query::Mesh(MeshQuery::IntentionCheck(_))
+        );
         let meta = ReadMeta {
+            defaults: shows_defaults.then(|| self.guard.settings().defaults()),
             fencing_token: reading.fencing_token,
             is_filtered: reading.is_filtered,
             valid_until: reading.valid_until,

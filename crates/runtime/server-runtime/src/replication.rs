@@ -130,6 +130,14 @@ impl Replicator {
         });
     }
 
+    /// Returns whether the last replication of each kind of ACL objects has succeeded.
+    pub(crate) fn has_current_acls(&self) -> bool {
+        let kinds = [ReplicatedKind::Policies, ReplicatedKind::Roles, ReplicatedKind::Tokens];
+        let names = kinds.map(|kind| kind.name());
+        let states = self.states();
+        !states.is_empty() && states.iter().all(|it| it.lag_ms == 0 || !names.contains(&it.name))
+    }
+
     /// Returns the status of each kind of data. Replication is behind if it failed, or has not
     /// completed for longer than one request waits for changes.
     #[must_use]

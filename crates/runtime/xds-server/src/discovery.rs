@@ -10,6 +10,7 @@ use bytes::Bytes;
 use h2::server::SendResponse;
 use http::Request;
 use model::{ErrorReason, Token};
+use server::request::acl::ProxyPermission;
 use tonic::{Code, Status};
 use xds::discovery::DeltaDiscoveryRequest;
 use xds::limits::{
@@ -17,6 +18,7 @@ use xds::limits::{
 };
 
 use crate::connection::Connection;
+use crate::deleted::Cause;
 use crate::grpc::{self, Limited};
 use crate::{XdsContext, deleted, refusal, stream};
 
@@ -43,7 +45,7 @@ enum Credential {
     /// A token that was deleted, or that may write no service, with the usual refusal.
     Refused {
         token: Token,
-        is_deleted: bool,
+        cause: Cause,
         status: Status,
     },
 }
@@ -65,7 +67,7 @@ async fn authenticate(shared: &XdsContext, path: &str, token: Token) -> Result<C
                 && deleted::is_confirmed(shared, &token).await;
             let status = refusal(error);
             return if is_deleted {
-                Ok(Credential::Refused { token, is_deleted, status })
+                Ok(Credential::Refused { token, cause: Cause::Deleted, status })
             } else {
                 Err(status)
             };
@@ -73,11 +75,9 @@ async fn authenticate(shared: &XdsContext, path: &str, token: Token) -> Result<C
     };
     if !caller.allows_some(Resource::Service, Level::Write) {
         let status = refusal(caller.lacks(Resource::Service, "", Level::Write));
-        return if token.secret().is_empty() {
-            Err(status)
-        } else {
-            Ok(Credential::Refused { token, is_deleted: false, status })
-        };
+        // A proxy without a token gets here when the default policy becomes `deny`.
+        let cause = Cause::Lacks(ProxyPermission::AnyService);
+        return Ok(Credential::Refused { token, cause, status });
     }
     Ok(Credential::Valid(token))
 }
@@ -102,13 +102,13 @@ pub(crate) fn serve(
         let shared = &connection.port.shared;
         let token = match authenticated.await {
             Ok(Credential::Valid(token)) => Ok(token),
-            Ok(Credential::Refused { token, is_deleted, status }) => {
+            Ok(Credential::Refused { token, cause, status }) => {
                 tracing::info!(target: "agent::xds", cause = status.message(), "refused the stream of a proxy");
                 let account = connection.account(&token);
                 let requests = Requests::new(inbox, &account);
                 let Some(mut responses) = grpc::accept(respond) else { return };
                 let served =
-                    deleted::serve(shared, &token, is_deleted, &account, requests, &mut responses);
+                    deleted::serve(shared, &token, cause, &account, requests, &mut responses);
                 let status = Box::pin(served).await.err().unwrap_or(status);
                 return responses.end(&status);
             }

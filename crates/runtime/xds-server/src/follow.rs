@@ -17,6 +17,7 @@ use mesh_node::routing::ServiceRoute;
 use model::{EntryKind, IntentionSide, QueryExecution, Token};
 use parking_lot::{Mutex, MutexGuard};
 use server::operation::{self, Operation};
+use server::request::acl::ProxyPermission;
 use server::request::{
     EntryScope, ErrorKind, ExecuteQuery, Form, MeshQuery, Overrides, Query, QuerySource, ReadMeta,
     ReadOptions, RequestError,
@@ -31,6 +32,7 @@ use xds::limits::{
 use xds::{ChainKey, Document, InputKey, Value, Wanted};
 
 use crate::XdsContext;
+use crate::deleted::{self, Grace, State};
 use crate::ledger::{Item, Ledger};
 
 /// Duration of one wait for a change.
@@ -308,6 +310,7 @@ impl InputQuery {
     async fn run(mut self, account: Account) {
         let mut last = Last::default();
         let mut backoff = budget::Backoff::new(RETRY_FIRST, RETRY_MAX).with_jitter(0.75..1.0);
+        let mut grace = Grace::default();
         loop {
             // Many large results would otherwise occupy all threads that serve requests.
             let read = if last.is_large {
@@ -317,7 +320,7 @@ impl InputQuery {
             };
             match read {
                 Ok(streams) => {
-                    backoff.failures = 0;
+                    (backoff.failures, grace) = (0, Grace::default());
                     self.shared.inputs.wake(&streams).await;
                 }
                 Err(error) => {
@@ -330,10 +333,40 @@ impl InputQuery {
                         let streams = self.state.lock().fail(&error, last.is_old);
                         self.shared.inputs.wake(&streams).await;
                     }
-                    sleep(backoff.advance()).await;
+                    if grace.note(Box::pin(self.has_lost_intentions(&error)).await)
+                        == State::Denying
+                    {
+                        self.revoke().await;
+                    }
+                    // The servers can return with other data at the same index.
+                    last.index = 0;
+                    sleep(retry::delay_after(&error, &mut backoff)).await;
                 }
             }
         }
+    }
+
+    /// Returns whether the input has intentions that its token may no longer read. The stream can
+    /// still be authorized, for example for a terminating gateway that loses one of its services.
+    async fn has_lost_intentions(&self, error: &RequestError) -> bool {
+        let service = match &self.source.key {
+            InputKey::Intentions => &*self.source.service,
+            InputKey::IntentionsOf { service } => service,
+            _ => return false,
+        };
+        let needed = ProxyPermission::Service(service.to_owned());
+        error.kind == ErrorKind::Denied
+            && deleted::has_lost(&self.shared, &self.source.token, needed).await
+    }
+
+    /// Drops the last intentions, so that their service denies all callers.
+    async fn revoke(&self) {
+        let streams = self.state.lock().set(Value::Revoked);
+        if !streams.is_empty() {
+            let Source { service, key, .. } = &self.source;
+            tracing::error!(target: "agent::xds", %service, input = ?key, "the ACL token of a proxy may no longer read these intentions, so their service denies all callers; grant intention:read for it");
+        }
+        self.shared.inputs.wake(&streams).await;
     }
 
     /// Returns whether the proxies without this input get no changes until a retry succeeds. During
@@ -364,7 +397,8 @@ impl InputQuery {
     /// Waits for the next result and stores it. Returns the streams to wake.
     async fn refresh(&mut self, last: &mut Last) -> Result<Vec<Arc<Notify>>, RequestError> {
         let (found, index) = self.read(last).await?;
-        let is_first = std::mem::replace(&mut last.index, index) == 0;
+        last.index = index;
+        let is_first = last.hash.is_none();
         let document = match found {
             // The instances of a silent datacenter may still work.
             Found::Execution { is_incomplete: true, .. } if last.has_failed_over => {
@@ -380,7 +414,8 @@ impl InputQuery {
                 let is_kept = match self.state.lock().value {
                     Some(Value::Known(_)) => !last.is_old,
                     Some(Value::Old(_)) => last.is_old,
-                    Some(Value::Unreadable | Value::Refused | Value::TooLarge) | None => false,
+                    Some(Value::Unreadable | Value::Refused | Value::Revoked | Value::TooLarge)
+                    | None => false,
                 };
                 if std::mem::replace(&mut last.hash, hash) == hash && is_kept {
                     return Ok(Vec::new());
@@ -443,6 +478,9 @@ impl InputQuery {
                         caller.require(Resource::Mesh, "", Level::Write)?;
                     }
                     let (holder, host_names, token) = self.subject(key).await;
+                    if let InputKey::LeafOf { service } = key {
+                        self.check_linked(&token, service).await?;
+                    }
                     let subject = (holder, host_names);
                     let certificates = &shared.leaf_certificates;
                     let leaf = certificates.get(&shared.backend, subject, &token, index, deadline);
@@ -483,6 +521,16 @@ impl InputQuery {
         let (meta, body) =
             shared.backend.send(&datacenter, self.source.token.clone(), read).await?;
         Ok((Found::Json(body.json), meta.index))
+    }
+
+    /// Refuses the cached certificate of a linked service to a token that has lost the permission.
+    async fn check_linked(&self, token: &Token, service: &str) -> Result<(), RequestError> {
+        let resolver = &self.shared.acl_resolver;
+        let caller = resolver.caller(token).await?;
+        if caller.allows(Resource::Service, service, Level::Write) {
+            return Ok(());
+        }
+        resolver.recheck(token).await?.require(Resource::Service, service, Level::Write)
     }
 
     /// Returns the holder and the host names of a certificate, and the token that requests it.
@@ -653,6 +701,16 @@ mod tests {
     use std::sync::atomic::AtomicUsize;
 
     use super::*;
+
+    #[test]
+    fn only_a_lasting_refusal_drops_known_intentions() {
+        let key = InputKey::Intentions;
+        let known = Value::Known(Document::new(&key, Bytes::from_static(b"{}")));
+        let mut inputs = xds::Inputs::default();
+        let values = [known.clone(), Value::Refused, Value::Revoked, Value::Revoked, known];
+        let has_changed = values.map(|value| inputs.set(key.clone(), value));
+        assert_eq!(has_changed, [true, false, true, false, true]);
+    }
 
     #[tokio::test]
     async fn other_tasks_run_while_a_change_reaches_many_streams() {

@@ -4,11 +4,13 @@
 //! `listener` accepts connections, `connection` dispatches their calls, and `grpc` frames messages.
 //! `discovery` admits the stream of a proxy, `stream` serves it, `registration` looks up that
 //! proxy's registration, and `follow` watches the inputs of its configuration. `ledger` allocates
-//! the memory budget for these inputs. `deleted` serves the proxies whose token was deleted. The
-//! crate `xds` computes the resources.
+//! the memory budget for these inputs. `default` follows the default for intentions, and `deleted`
+//! serves the proxies whose token was deleted or has lost its permission. The crate `xds` computes
+//! the resources.
 
 mod connection;
 mod dataplane;
+mod default;
 mod deleted;
 mod discovery;
 mod explain;
@@ -41,6 +43,7 @@ use tonic::{Code, Status};
 use xds::Proxy;
 
 pub use dataplane::{RunningServer, ServerList};
+pub use default::IntentionDefault;
 pub use explain::CallExplainer;
 pub use follow::FollowedInputs;
 pub use listener::{Listeners, serve};
@@ -67,8 +70,8 @@ pub struct XdsContext {
     pub datacenter: String,
     /// Domain of its DNS interface.
     pub dns_domain: String,
-    /// Allow connections without a matching intention.
-    pub allows_by_default: bool,
+    /// Default for connections without a matching intention.
+    pub default: IntentionDefault,
     /// The connected proxies.
     pub proxies: Arc<Proxies>,
     /// Handler of DNS queries.
@@ -161,7 +164,8 @@ impl XdsContext {
             service,
             datacenter,
             dns_domain,
-            allows_by_default: self.allows_by_default,
+            // The stream sets it, because it changes independently of the registration.
+            allows_by_default: false,
             exposed_checks,
             agent_address: self.local.node().address.parse().ok(),
         })

@@ -69,7 +69,7 @@ impl CatalogRow {
                         return Err(exhausted(shared.backend.admission().memory_error()));
                     }
                     // The proxy keeps its configuration while the catalog cannot be read.
-                    Value::Old(_) | Value::Unreadable | Value::Refused => {}
+                    Value::Old(_) | Value::Unreadable | Value::Refused | Value::Revoked => {}
                 }
             }
         }

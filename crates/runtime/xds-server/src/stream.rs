@@ -11,6 +11,8 @@ use budget::{Account, Class, Overloaded, Queue, Reservation, SizeLimits};
 use model::{ServiceKind, Token};
 use server::operation;
 use server::request::Availability;
+use server::request::acl::ProxyPermission;
+use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tonic::{Code, Status};
 use xds::bootstrap::Fallback;
@@ -26,6 +28,7 @@ use xds::{
 };
 
 use crate::XdsContext;
+use crate::deleted::{self, Cause};
 use crate::discovery::Requests;
 use crate::follow::{Change, Followers};
 use crate::grpc::{Responses, exhausted, too_large};
@@ -72,6 +75,9 @@ struct Stream {
     token: Token,
     account: Account,
     proxy: Proxy,
+    /// Default for intentions. While it is unknown, the proxy keeps its configuration.
+    default: watch::Receiver<Option<bool>>,
+    has_default: bool,
     inputs: Inputs,
     session: CountedSession,
     followers: Followers,
@@ -195,24 +201,24 @@ async fn run(
         FLAGS.map(|key| node.metadata.as_mut().is_some_and(|it| it.fields.remove(key).is_some()));
     let mut session =
         CountedSession { state: Session::default(), memory: account.open(Class::Stream) };
-    let is_configured = !first.initial_resource_versions.is_empty();
+    if !first.initial_resource_versions.is_empty()
+        && let Some(service) = refused_service(shared, &token, &node).await
+    {
+        let cause = Cause::Lacks(ProxyPermission::Service(service));
+        let stream = (first, requests, responses);
+        return Box::pin(deleted::refuse(shared, &token, cause, &account, &node, stream)).await;
+    }
     session.handle(first, &node.id)?;
-    let own_token = token.clone();
-    let note_refusal = |status: &Status| {
-        if is_configured && status.code() == Code::PermissionDenied {
-            shared.proxies.deleted.note(&own_token, &node, false);
-        }
-    };
-    let mut registration =
-        Registration::new(shared, &token, &account, &node).await.inspect_err(note_refusal)?;
+    let mut registration = Registration::new(shared, &token, &account, &node).await?;
     let proxy = registration.first().await?;
     session.state.may_lack_listeners = proxy.service.is_gateway();
     let mut stream = Stream::new(Arc::clone(shared), token, account, proxy, session)?;
     stream.has_exclusive_ports = has_exclusive_ports;
     stream.has_long_drain = has_long_drain;
     stream.version = EnvoyVersion::of(&node);
-    stream.authorize().await.inspect_err(note_refusal)?;
-    shared.proxies.deleted.forget(&stream.token);
+    stream.take_default();
+    stream.authorize().await?;
+    shared.proxies.deleted.forget(&stream.token, &stream.proxy.identity());
     let (connected, mut views) =
         Connected::new(&shared.proxies, &node.id, &stream.proxy.identity(), version(&node));
     tracing::info!(target: "agent::xds", proxy = node.id, version = version(&node), "a proxy connected");
@@ -245,6 +251,7 @@ async fn run(
             }
             changes = stream.followers.changes() => stream.take_changes(changes),
             proxy = registration.next() => stream.replace(proxy?)?,
+            Ok(()) = stream.default.changed() => stream.take_default(),
             _ = authorization.tick() => {
                 if has_fallback {
                     Box::pin(check_servers(shared)).await?;
@@ -262,6 +269,16 @@ async fn run(
         stream.update(responses).await?;
         connected.update(stream.findings(), &stream.session.state);
     }
+}
+
+/// Returns the service of a proxy if its token may not represent it.
+async fn refused_service(shared: &XdsContext, token: &Token, node: &Node) -> Option<String> {
+    let service = match node.metadata.as_ref().and_then(|it| it.text(NODE_NAME)) {
+        Some(_) => node.cluster.clone(),
+        None => shared.local_proxy(&node.id).ok()?.identity(),
+    };
+    let status = shared.authorize(token, &service).await.err()?;
+    (status.code() == Code::PermissionDenied).then_some(service)
 }
 
 /// Fails if changes cannot reach this agent. An agent that is only busy keeps its proxies, so that
@@ -350,6 +367,8 @@ impl Stream {
                 .try_reserve(Class::Stream, registration_bytes(&proxy))
                 .map_err(exhausted)?,
             account,
+            default: shared.default.subscribe(&shared.backend),
+            has_default: false,
             shared,
             token,
             proxy,
@@ -427,8 +446,17 @@ impl Stream {
         }
     }
 
+    /// Uses the current default for intentions.
+    fn take_default(&mut self) {
+        let Some(allows) = *self.default.borrow_and_update() else { return };
+        (self.proxy.allows_by_default, self.has_default) = (allows, true);
+        self.session.state.outdate(&Kind::ALL);
+        self.must_follow = true;
+    }
+
     /// Uses a new registration.
-    fn replace(&mut self, proxy: Proxy) -> Result<(), Status> {
+    fn replace(&mut self, mut proxy: Proxy) -> Result<(), Status> {
+        proxy.allows_by_default = self.proxy.allows_by_default;
         if proxy == self.proxy {
             return Ok(());
         }
@@ -523,7 +551,7 @@ impl Stream {
         if std::mem::replace(&mut self.is_too_large, wanted.is_none()) != wanted.is_none() {
             self.session.state.outdate(&Kind::ALL);
         }
-        (self.must_follow, self.is_complete) = (false, true);
+        (self.must_follow, self.is_complete) = (false, self.has_default);
         let Some(Wanted { basic, further }) = wanted else { return Ok(()) };
         let (basic, refused) = self.inputs.select(basic, SizeLimits::get().proxy_queries_bytes_max);
         let count = basic.len() + further.len();
@@ -551,7 +579,7 @@ impl Stream {
         if has_changed {
             self.session.state.outdate(&Kind::ALL);
         }
-        self.is_complete = followers.keys().all(|key| self.inputs.has(key));
+        self.is_complete = self.has_default && followers.keys().all(|key| self.inputs.has(key));
         Ok(())
     }
 

@@ -15,6 +15,7 @@ pub(super) fn findings(evidence: &Evidence) -> Vec<Finding> {
     let mut findings = reloads(evidence);
     findings.extend(invalid_rows(evidence));
     findings.extend(loopback_addresses(evidence));
+    findings.extend(mixed_defaults(evidence));
     let has_policy = |policy| reports(evidence).any(|(_, it)| it.acl_policy == policy);
     let has_acls = has_policy(AclPolicy::Allow) || has_policy(AclPolicy::Deny);
     if has_policy(AclPolicy::Allow) {
@@ -36,6 +37,21 @@ pub(super) fn findings(evidence: &Evidence) -> Vec<Finding> {
     let acls = if has_acls { "enabled" } else { "disabled" };
     findings.push(Finding::passing(format!("No agent reports a refused reload. ACLs are {acls}.")));
     findings
+}
+
+/// Reports running servers that give proxies different defaults for intentions.
+fn mixed_defaults(evidence: &Evidence) -> Option<Finding> {
+    let [allowing, denying] = [true, false].map(|allows| {
+        let servers = reports(evidence).filter(|(_, it)| it.allows_calls == Some(allows));
+        list(servers.map(|(node, _)| node))
+    });
+    let cause = format!(
+        "Calls without an intention are denied on {denying}, but allowed on {allowing}, so the \
+         decision of a proxy depends on its server."
+    );
+    let remedy = "Give all servers the same acl.default_policy and default_intention_policy, and \
+                  restart those that have changed.";
+    (!allowing.is_empty() && !denying.is_empty()).then(|| Finding::new(Warning, "", cause, remedy))
 }
 
 /// Returns the names of the selected members; `None` without any.

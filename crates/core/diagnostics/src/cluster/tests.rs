@@ -215,6 +215,22 @@ fn a_setting_that_may_be_deliberate_is_a_hint_and_no_alarm() {
 }
 
 #[test]
+fn servers_with_different_defaults_for_intentions_are_a_warning() {
+    for (second, status) in [
+        (Some(true), Severity::Warning),
+        (Some(false), Severity::Passing),
+        (None, Severity::Passing),
+    ] {
+        let mut evidence = healthy();
+        server(&mut evidence, 0).allows_calls = Some(false);
+        server(&mut evidence, 1).allows_calls = second;
+        let diagnosis = diagnose(&evidence);
+        let is_named = diagnosis.findings.iter().any(|it| it.cause.contains("but allowed on b"));
+        assert_eq!((diagnosis.status, is_named), (status, second == Some(true)), "{diagnosis}");
+    }
+}
+
+#[test]
 fn a_recovery_is_only_advised_if_starting_servers_cannot_give_a_majority() {
     for (emptied, remedy) in [(&["b"][..], "Start or reconnect"), (&["b", "c"], "-peer=a@a:8300 ")]
     {

@@ -21,6 +21,7 @@ use super::compiled::{Compiled, CompiledRules};
 use super::remote_tokens::RemoteTokenCache;
 use super::{not_bootstrapped, not_found, templates};
 use crate::limits::{CALLER_BYTES_DEFAULT, CALLERS_MAX, TOKEN_RULES};
+use crate::request::acl::{Defaults, ProxyPermission};
 use crate::request::{ErrorKind, RequestError};
 
 /// Tables that determine the permissions of a token, besides the token itself.
@@ -33,6 +34,8 @@ pub struct AclSettings {
     pub enabled: bool,
     /// Policy for requests that no rule matches.
     pub default: acl::Default,
+    /// The server's `default_intention_policy`; `None` if `default` decides.
+    pub intentions_allow: Option<bool>,
     /// True if listing keys requires the `list` level for the prefix.
     pub key_list_policy: bool,
     /// Datacenter of this server.
@@ -48,10 +51,18 @@ impl AclSettings {
         Self {
             enabled: false,
             default: acl::Default::Allow,
+            intentions_allow: None,
             key_list_policy: false,
             datacenter: String::new(),
             is_primary: true,
         }
+    }
+
+    /// Returns the default policies.
+    #[must_use]
+    pub fn defaults(&self) -> Defaults {
+        let acls_allow = !self.enabled || self.default == acl::Default::Allow;
+        Defaults { acls_allow, intentions_allow: self.intentions_allow }
     }
 }
 
@@ -294,9 +305,23 @@ impl Caller {
         self.0.as_ref().map_or(&[], |known| &known.scope.digest)
     }
 
-    /// Returns the start of that digest; 0 for full access.
-    pub(crate) fn policies_hash(&self) -> u64 {
-        self.policies_digest().first_chunk().map_or(0, |start| u64::from_le_bytes(*start))
+    /// Returns whether the caller lacks a permission that no restore has taken away.
+    ///
+    /// A restore can return a token to a time before it got the permission. So after a restore,
+    /// only an edit of the token, its roles or its policies shows that the loss is intended. The
+    /// anonymous token is exempt, because it loses its access through the default policy.
+    #[must_use]
+    pub fn has_lost(&self, needed: &ProxyPermission, restore_index: u64) -> bool {
+        let has_it = match needed {
+            ProxyPermission::Service(name) => {
+                self.allows(Resource::Service, name, Level::Write)
+                    && self.allows(Resource::Intention, name, Level::Read)
+            }
+            ProxyPermission::AnyService => self.allows_some(Resource::Service, Level::Write),
+            ProxyPermission::MissingElsewhere => false,
+        };
+        !has_it
+            && (self.accessor() == ANONYMOUS_ACCESSOR || self.permissions_index() > restore_index)
     }
 
     /// Returns the index at which the caller's token, or one of its roles or policies, was last
@@ -442,6 +467,12 @@ impl Guard {
     #[must_use]
     pub fn settings(&self) -> &AclSettings {
         &self.settings
+    }
+
+    /// Returns a hash of everything that decides about the access of a caller and of its proxies.
+    pub(crate) fn permissions_hash(&self, caller: &Caller) -> u64 {
+        let start = caller.policies_digest().first_chunk();
+        start.map_or(0, |start| u64::from_le_bytes(*start)) ^ self.settings.defaults().code()
     }
 
     /// Returns the permissions of a token, or the permissions of the anonymous token if the secret
@@ -701,6 +732,45 @@ mod tests {
         let [first, second, other] = [of(&[rule]), of(&[rule]), of(&[rule, ""])];
         assert!(std::ptr::eq(first.rules(), second.rules()));
         assert!(!std::ptr::eq(first.rules(), other.rules()));
+    }
+
+    #[test]
+    fn a_denial_of_the_servers_or_of_the_agent_applies_to_calls() {
+        let (allow, deny) = (Some(true), Some(false));
+        // The columns are for an agent without settings, one that allows, and one that denies.
+        let rows = [
+            (true, None, [true, true, false]),
+            (false, None, [false, true, false]),
+            (true, allow, [true, true, false]),
+            (false, allow, [true, true, false]),
+            (true, deny, [false; 3]),
+            (false, deny, [false; 3]),
+        ];
+        let mut codes = std::collections::BTreeSet::new();
+        for (acls_allow, intentions_allow, expected) in rows {
+            let servers = Defaults { acls_allow, intentions_allow };
+            assert_eq!([None, allow, deny].map(|it| servers.allows_calls(it)), expected);
+            assert!(codes.insert(servers.code()), "{servers:?}");
+        }
+    }
+
+    #[test]
+    fn a_permission_is_only_lost_by_an_edit_after_the_last_restore() {
+        let edited_at_7 = |accessor, rules: &str| {
+            let caller = Caller::with_rules(&[rules.to_owned()], accessor, acl::Default::Deny);
+            Caller(caller.unwrap().0.map(|known| ResolvedToken { index: 7, ..known }))
+        };
+        let api = ProxyPermission::Service("api".to_owned());
+        for (rules, is_lost) in [
+            (r#"service "api" { policy = "write" }"#, false),
+            (r#"service "api" { policy = "write" intentions = "deny" }"#, true),
+            (r#"service "api" { policy = "read" }"#, true),
+            (r#"service "db" { policy = "write" }"#, true),
+        ] {
+            let found = [0, 6, 7].map(|restore| edited_at_7("a", rules).has_lost(&api, restore));
+            assert_eq!(found, [is_lost, is_lost, false], "{rules}");
+        }
+        assert!(edited_at_7(ANONYMOUS_ACCESSOR, "").has_lost(&ProxyPermission::AnyService, 9));
     }
 
     #[test]

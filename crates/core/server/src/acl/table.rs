@@ -196,7 +196,7 @@ pub fn check_cluster(view: &View, caller: &Caller, request: &Cluster) -> Result<
         // Each view is authorized with its own token.
         Cluster::Subscribe(_) => return Ok(()),
         // It only reveals the fate of the secret that the caller holds.
-        Cluster::IsTokenDeleted => return Ok(()),
+        Cluster::IsTokenDeleted | Cluster::HasLostPermission(_) => return Ok(()),
         Cluster::Replication { is_of_acls: true } => return Ok(()),
         Cluster::SignCertificate { request } => return mesh::check_signing(caller, request),
         Cluster::RenewSession { id } => return check::session(view, caller, id),

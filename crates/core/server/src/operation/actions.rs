@@ -268,6 +268,13 @@ operations! {
         Response::IsTokenDeleted(is_deleted) => is_deleted,
     }
 
+    /// Returns whether the leader confirms that the token of this request lacks a permission, and
+    /// that neither a restore nor replication lag explains it.
+    fn has_lost_permission(needed: crate::request::acl::ProxyPermission) -> bool {
+        Cluster::HasLostPermission(needed);
+        Response::HasLostPermission(is_lost) => is_lost,
+    }
+
     /// Returns the coordinates of the servers of all datacenters.
     fn datacenter_coordinates() -> Vec<DatacenterCoordinates> {
         Cluster::DatacenterCoordinates;

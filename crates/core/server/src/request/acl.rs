@@ -99,6 +99,46 @@ pub struct CallerPermissions {
     pub name: String,
 }
 
+/// Default policies of a server. They are settings, so they change without a new index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Defaults {
+    /// True if requests that no rule matches are allowed, as they are without ACLs.
+    pub acls_allow: bool,
+    /// Its `default_intention_policy`; `None` if the default of the ACLs decides.
+    pub intentions_allow: Option<bool>,
+}
+
+impl Defaults {
+    /// Returns whether the proxies of an agent allow calls that no intention matches. `agent` is
+    /// `Some(false)` if its own settings deny them, and `Some(true)` if its
+    /// `default_intention_policy` allows them.
+    ///
+    /// A denial on either side applies, so that none waits for the restart of the other side. As on
+    /// one agent, `default_intention_policy` takes precedence over the default of the ACLs.
+    #[must_use]
+    pub fn allows_calls(self, agent: Option<bool>) -> bool {
+        agent != Some(false) && self.intentions_allow.or(agent).unwrap_or(self.acls_allow)
+    }
+
+    /// Returns a number that differs for all values, and is 0 without any settings.
+    pub(crate) fn code(self) -> u64 {
+        let Self { acls_allow, intentions_allow } = self;
+        u64::from(!acls_allow) | intentions_allow.map_or(0, |allows| 2 << u8::from(allows))
+    }
+}
+
+/// Permission that a proxy needs to get intentions.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum ProxyPermission {
+    /// `service:write` and `intention:read` for this service.
+    Service(String),
+    /// `service:write` for at least one service.
+    AnyService,
+    /// A permission that a secondary datacenter has found missing. Policies can be limited to
+    /// datacenters, so the primary one only decides whether a restore explains that.
+    MissingElsewhere,
+}
+
 /// A token with everything that grants or denies its access.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct CallerLinks {

@@ -334,7 +334,9 @@ fn of_cluster(request: &Cluster) -> Description {
         Cluster::Subscribe(_) => (("RPC", "subscription of views"), Background, BLOCKS, REPEATS),
         Cluster::FireEvent { .. } => (("PUT", "/v1/event/fire/"), Normal, NEVER_BLOCKS, ONCE),
         Cluster::SaveSnapshot { .. } => (("GET", "/v1/snapshot"), Normal, NEVER_BLOCKS, REPEATS),
-        Cluster::IsTokenDeleted => (("GET", "(token resolution)"), Normal, NEVER_BLOCKS, REPEATS),
+        Cluster::IsTokenDeleted | Cluster::HasLostPermission(_) => {
+            (("GET", "(token resolution)"), Normal, NEVER_BLOCKS, REPEATS)
+        }
         Cluster::Restore(RestoreRequest::HoldTokens(_)) => {
             (("GET", "(anti-entropy)"), Background, NEVER_BLOCKS, REPEATS)
         }

@@ -113,6 +113,10 @@ pub struct ReadOptions {
     /// View of the client agent, which lets the server answer with [`Rows::Delta`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub view: Option<Box<views::HeldView>>,
+    /// [`ReadMeta::permissions`] of the result that the caller keeps; 0 if it has none. A read does
+    /// not wait if they differ now. Other defaults of a restarted server raise no index.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub permissions: Option<u64>,
     /// True if a client agent that reaches no server may answer a stale read from its view.
     #[serde(skip)]
     pub survives_outage: bool,
@@ -543,6 +547,9 @@ pub enum Cluster {
     Restore(RestoreRequest),
     /// Ask whether the deletion of the request's own token is recorded. Executed by the leader.
     IsTokenDeleted,
+    /// Ask whether the request's own token lacks a permission for another reason than a restore or
+    /// replication lag. Executed by the leader.
+    HasLostPermission(acl::ProxyPermission),
 }
 
 /// Requests about a restore.
@@ -644,6 +651,8 @@ pub enum Response {
     IsTokenDeleted(bool),
     /// Response to [`RestoreRequest::UsedTokens`].
     UsedTokens(Box<model::restore::UsedTokens>),
+    /// Response to [`Cluster::HasLostPermission`].
+    HasLostPermission(bool),
 }
 
 /// Metadata of a read, which is returned in the `X-Consul-*` headers.
@@ -668,12 +677,18 @@ pub struct ReadMeta {
     /// True if ACLs removed at least one row of the result.
     #[serde(default)]
     pub is_filtered: bool,
-    /// For a read with a view: time at which its token expires, or the latest possible time.
+    /// For a read with a view or with [`ReadOptions::permissions`]: time at which its token
+    /// expires, or the latest possible time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub valid_until: Option<model::Timestamp>,
-    /// For a read with a view or of the caller's permissions: hash of the caller's policies.
+    /// For the same reads, and for one of the caller's permissions: hash of the caller's policies
+    /// and of the server's [`acl::Defaults`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub permissions: Option<u64>,
+    /// For a read of the caller's permissions, and for a check of intentions. Servers of earlier
+    /// versions omit them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub defaults: Option<acl::Defaults>,
     /// For [`Query::ExecuteQuery`]: no instance was found, but a failover target did not answer.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_incomplete: bool,

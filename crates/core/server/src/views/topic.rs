@@ -127,7 +127,7 @@ impl ViewWatch {
         let is_current = [of_data, visibility::with_permissions(of_data, &caller, &self.query)]
             .contains(&self.index)
             || self.is_empty && visibility::is_absent(view, &caller, source);
-        if !is_current || self.permissions != Some(caller.policies_hash()) {
+        if !is_current || self.permissions != Some(guard.permissions_hash(&caller)) {
             return None;
         }
         let query = Box::new(self.query.clone());

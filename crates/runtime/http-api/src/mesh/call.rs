@@ -21,9 +21,12 @@ pub async fn explain(call: &Call<'_>) -> HttpResult {
         Some(call.query.text("port")).filter(|it| !it.is_empty()).map(str::parse).transpose();
     let port = port.map_err(|_| Failure::bad_request("port must be a number up to 65535"))?;
     let headers = call.query.all("header").map(str::to_owned).collect();
+    // The same server gives the Envoy proxies of this agent their default.
+    let resolved = state.backend.send("", call.token(), backend::authentication::request()).await;
+    let default = super::allows_by_default(call, &resolved.map(|it| it.0).unwrap_or_default());
     let place = Place {
         datacenter: state.datacenter.clone(),
-        allows_by_default: state.default_intention_allow.unwrap_or(caller.allows_by_default()),
+        allows_by_default: default.unwrap_or(caller.allows_by_default()),
         sync_reports: serf::member_tags::sync_reports(&state.agent.lan.members()),
     };
     let investigation =

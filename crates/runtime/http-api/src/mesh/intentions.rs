@@ -10,13 +10,17 @@ use serde::Deserialize;
 use serde_json::json;
 use server::mesh::IntentionVerdict;
 use server::operation;
-use server::request::{IntentionCheck, MeshQuery, MeshWrite};
+use server::request::acl::ProxyPermission;
+use server::request::{IntentionCheck, MeshQuery, MeshWrite, Query, ReadOptions};
 use uuid::Uuid;
 
-use super::{fetch, send_request};
+use super::{allows_by_default, send_request};
 use crate::decode;
 use crate::extract::Call;
 use crate::reply::{Failure, HttpResult, Reply};
+
+/// Header with the default that a proxy enforces: `allow` or `deny`.
+const ENFORCED_DEFAULT: &str = "x-concord-default-intention";
 
 const BAD_ID: &str = "failed intention lookup: index error: UUID must be 36 characters";
 
@@ -192,11 +196,44 @@ pub async fn matching(call: &mut Call<'_>) -> HttpResult {
     for name in &names {
         split_name(name)?;
     }
-    let (meta, reply) = send_request(call, MeshQuery::IntentionMatch { side, names }).await?;
-    Ok(reply
-        .ok_or_else(|| Failure::internal("the server has no list of intentions"))?
-        .with_read(&meta)
-        .with_consistency(&meta))
+    let mut options = call.read_options()?;
+    if let Some(enforced) = call.headers.get(ENFORCED_DEFAULT).filter(|_| options.min_index > 0) {
+        Box::pin(wait_for_default(call, enforced == "allow", &mut options)).await;
+    }
+    let query = Query::Mesh(MeshQuery::IntentionMatch { side, names });
+    let (meta, body) = call.read_json(options, query).await?;
+    if !body.found {
+        return Err(Failure::internal("the server has no list of intentions"));
+    }
+    Ok(Reply::json(body.json).with_read(&meta).with_consistency(&meta))
+}
+
+/// Makes a blocking query also return once the default differs from the one that a proxy enforces.
+async fn wait_for_default(call: &Call<'_>, enforced: bool, options: &mut ReadOptions) {
+    let ReadOptions { consistency, max_stale_ms, .. } = *options;
+    let read = ReadOptions { consistency, max_stale_ms, ..ReadOptions::default() };
+    let read = operation::caller_permissions().with(read);
+    match call.state.backend.send(call.query.text("dc"), call.token(), read).await {
+        Ok((meta, _)) if allows_by_default(call, &meta).is_none_or(|it| it == enforced) => {
+            options.permissions = meta.permissions;
+        }
+        // After an error, the query reports the cause.
+        Ok(_) | Err(_) => options.min_index = 0,
+    }
+}
+
+/// Adds to the refusal of a proxy whether the leader confirms that its token has lost the
+/// permission. Servers of an earlier version cannot say.
+async fn explain_refusal(call: &Call<'_>, failure: Failure, service: String) -> Failure {
+    if failure.missing_permission().is_none() {
+        return failure;
+    }
+    let asked = operation::has_lost_permission(ProxyPermission::Service(service));
+    match call.state.backend.send("", call.token(), asked).await {
+        Ok(is_lost) => failure.with_lost_permission(is_lost),
+        Err(error) if error.is_outage() => failure.with_lost_permission(false),
+        Err(_) => failure,
+    }
 }
 
 /// Returns whether an intention allows a connection between two services.
@@ -218,10 +255,9 @@ pub async fn check(call: &mut Call<'_>) -> HttpResult {
 
 /// Returns the action of the decisive intention, or else the default.
 async fn verdict(call: &Call<'_>, check: IntentionCheck) -> Result<IntentionVerdict, Failure> {
-    let IntentionVerdict { allowed, decisive } =
-        fetch(call, operation::check_intentions(check)).await?;
-    let allowed =
-        call.state.default_intention_allow.filter(|_| decisive.is_none()).unwrap_or(allowed);
+    let (meta, IntentionVerdict { allowed, decisive }) =
+        call.read(call.read_options()?, operation::check_intentions(check)).await?;
+    let allowed = allows_by_default(call, &meta).filter(|_| decisive.is_none()).unwrap_or(allowed);
     Ok(IntentionVerdict { allowed, decisive })
 }
 
@@ -257,9 +293,14 @@ pub async fn authorize(call: &mut Call<'_>) -> HttpResult {
             return Err(wrong("ClientCertURI not a valid Connect identifier".to_owned()));
         }
     };
-    let destination = (DEFAULT_NAMESPACE.to_owned(), given.target);
+    let destination = (DEFAULT_NAMESPACE.to_owned(), given.target.clone());
     let check = IntentionCheck { source, destination, is_for_admission: true };
-    let verdict = verdict(call, check).await?;
+    let verdict = match verdict(call, check).await {
+        Err(failure) if call.query.has("explain") => {
+            return Err(Box::pin(explain_refusal(call, failure, given.target)).await);
+        }
+        verdict => verdict?,
+    };
     let decisive = verdict.decisive.as_ref();
     let reason = match decisive {
         Some(intention) => format!("Matched intention: {intention}"),

@@ -39,6 +39,7 @@ use std::time::Duration;
 
 use backend::acl_resolver::ResolverSettings;
 use backend::retry::is_refusal;
+use backend::token_watch::TokenWatch;
 use backend::transfer::{Piece, Pull, Push};
 use backend::{Pending, RequestHandler};
 use budget::{AdmissionController, RequestContext};
@@ -65,6 +66,7 @@ use crate::limits::{
 use crate::router::Router;
 use subscription::{Outcome, Subscription};
 use table::{CachedView, Contents, OpenView, ViewKey, ViewTable};
+use tokens::WatchedTokens;
 
 static OFFLINE_READS: Counter = Counter::new("client.view.offline_reads");
 
@@ -80,6 +82,7 @@ pub struct Views {
     subscription: Arc<Subscription>,
     token_watches: Arc<Semaphore>,
     is_watching_tokens: Arc<AtomicBool>,
+    watched_tokens: Arc<WatchedTokens>,
 }
 
 /// Returns whether a view may answer a read without a server.
@@ -110,11 +113,14 @@ fn identity(query: &Query) -> Query {
 }
 
 /// Returns whether an unknown token can only be the caller's token. The ACL API also reports one to
-/// valid callers, for example if the anonymous token reads itself.
+/// valid callers, for example if the anonymous token reads itself. A prepared query can have its
+/// own token.
 fn can_prove_revocation(action: &Action) -> bool {
     match action {
         Action::Read(_, Query::Acl(query)) => matches!(query, AclQuery::CallerPermissions),
-        Action::Write(Write::Acl(_)) | Action::Cluster(_) => false,
+        Action::Read(_, Query::ExecuteQuery(_))
+        | Action::Write(Write::Acl(_))
+        | Action::Cluster(_) => false,
         Action::Read(..) | Action::Write(_) => true,
     }
 }
@@ -164,13 +170,17 @@ impl Views {
             subscription,
             token_watches: Arc::new(Semaphore::new(TOKEN_WATCHES_MAX)),
             is_watching_tokens: Arc::default(),
+            watched_tokens: Arc::default(),
         }
     }
 
     /// Returns the datacenter of a request; empty for the agent's own.
     fn datacenter_of(&self, request: &Request) -> String {
-        let is_local = request.datacenter == self.router.datacenter();
-        if is_local { String::new() } else { request.datacenter.clone() }
+        self.short_name(&request.datacenter)
+    }
+
+    fn short_name(&self, datacenter: &str) -> String {
+        if datacenter == self.router.datacenter() { String::new() } else { datacenter.to_owned() }
     }
 
     /// Returns the view for a request, if it has one.
@@ -207,10 +217,13 @@ impl Views {
                     view.key.token == token
                         && (datacenter.is_empty() || view.key.datacenter == datacenter)
                 });
+                self.watched_tokens.note(&(datacenter.clone(), token.clone()), None);
             }
         })?;
         if let Response::Read(ReadMeta { permissions: Some(hash), .. }, _) = &response {
-            self.table.lock().note_permissions(datacenter, token, *hash);
+            let owner = (datacenter, token);
+            self.watched_tokens.note(&owner, Some(*hash));
+            self.table.lock().note_permissions(owner.0, owner.1, *hash);
         }
         Ok(response)
     }
@@ -243,7 +256,6 @@ impl Views {
         exact: Option<Box<Query>>,
         options: ReadOptions,
     ) -> Result<Response, RequestError> {
-        self.start_watching_tokens();
         let view = &open.0;
         let query = exact.as_deref().unwrap_or(&view.key.query);
         if options.min_index > 0 {
@@ -256,6 +268,9 @@ impl Views {
         } else {
             self.refresh(view, query, options, Contents::body).await?
         };
+        if self.needs_token_watch(&meta) {
+            self.start_watching_tokens();
+        }
         Ok(Response::Read(meta, body))
     }
 
@@ -574,6 +589,12 @@ impl RequestHandler for Views {
             self.router.selection.doubt_all();
         }
         is_down
+    }
+
+    fn watch_token(&self, datacenter: &str, token: &Token, held: u64) -> Option<TokenWatch> {
+        let watch = self.watched_tokens.watch((self.short_name(datacenter), token.clone()), held);
+        self.start_watching_tokens();
+        Some(watch)
     }
 
     fn caller(&self, _: &Token) -> Option<Caller> {

@@ -401,3 +401,22 @@ async fn an_outage_does_not_revive_idle_tokens_and_valid_ones_keep_their_views()
         assert_eq!(agent.followers.available_permits(), VIEWS_FOLLOWED_MAX);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_watches_of_other_caches_learn_of_changes_without_a_view_or_a_request() {
+    for count in [2, TOKEN_WATCHES_MAX + 2] {
+        let agent = follower(0, 0, None).await;
+        SERVER.with_borrow_mut(|it| it.permissions = Some(1));
+        let tokens = Vec::from_iter((0..count).map(|number| Token::new(number.to_string())));
+        let watches = Vec::from_iter(tokens.iter().flat_map(|it| agent.watch_token("dc1", it, 1)));
+        sleep(2 * WAIT).await;
+        assert_eq!(watches.iter().filter(|it| !it.has_changed()).count(), count);
+        let revoked = tokens[1..].to_vec();
+        SERVER.with_borrow_mut(|it| (it.changed, it.revoked) = (it.watches.clone(), revoked));
+        sleep(2 * WAIT).await;
+        assert!(!watches[0].has_changed() && watches[1..].iter().all(TokenWatch::has_changed));
+        drop(watches);
+        sleep(WAIT).await;
+        assert_eq!(agent.followers.available_permits(), VIEWS_FOLLOWED_MAX);
+    }
+}

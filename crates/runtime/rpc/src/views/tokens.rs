@@ -3,17 +3,21 @@
 //! Any request shows that its token was revoked, and so does a followed view. For each other token
 //! with views, the agent follows a probe: an empty result that any token may read. The subscription
 //! invalidates the probe when the token changes, and its next read reports the change.
+//!
+//! The other caches of the agent use the same probes through a [`TokenWatch`].
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use backend::retry::with_jitter;
-use config::DownPolicy;
+use backend::token_watch::{LatestPermissions, TokenWatch};
 use model::Token;
-use server::request::{ErrorKind, Form, Query, RequestError};
+use parking_lot::Mutex;
+use server::request::{Consistency, ErrorKind, Form, Query, ReadMeta, ReadOptions, RequestError};
 use telemetry::Counter;
-use tokio::time::sleep;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::subscription::Outcome;
@@ -28,6 +32,37 @@ const PROBED_SERVICE: &str = "_token-watch";
 
 /// Datacenter of a view, and its token. A token can be valid in only one datacenter.
 type Owner = (String, Token);
+
+/// Tokens for which other caches have a [`TokenWatch`].
+#[derive(Default)]
+pub(super) struct WatchedTokens(Mutex<HashMap<Owner, watch::Sender<LatestPermissions>>>);
+
+impl WatchedTokens {
+    pub(super) fn watch(&self, owner: Owner, held: u64) -> TokenWatch {
+        let mut all = self.0.lock();
+        let latest = all.entry(owner).or_insert_with(|| watch::Sender::new(Some(held)));
+        TokenWatch::new(held, latest.subscribe())
+    }
+
+    /// Passes the report of a server to the watches of a token.
+    pub(super) fn note(&self, owner: &Owner, found: LatestPermissions) {
+        if let Some(latest) = self.0.lock().get(owner) {
+            latest.send_if_modified(|it| std::mem::replace(it, found) != found);
+        }
+    }
+
+    /// Returns the tokens that still exist, and forgets those without a watch.
+    fn valid(&self) -> Vec<Owner> {
+        let mut all = self.0.lock();
+        all.retain(|_, latest| !latest.is_closed());
+        let valid = all.iter().filter(|(_, latest)| latest.borrow().is_some());
+        valid.map(|(owner, _)| owner.clone()).collect()
+    }
+
+    fn is_empty(&self) -> bool {
+        self.0.lock().is_empty()
+    }
+}
 
 /// Use of the views of one [`Owner`].
 #[derive(Default)]
@@ -53,19 +88,29 @@ fn probe((datacenter, token): Owner) -> Arc<CachedView> {
 }
 
 impl Views {
-    /// Watches the tokens of all views, until the last view has expired.
+    /// Returns whether a result can answer in an outage, and depends on a token. The servers can
+    /// have ACLs before this agent has.
+    pub(super) fn needs_token_watch(&self, meta: &ReadMeta) -> bool {
+        (self.acl.is_some() || meta.permissions.is_some_and(|hash| hash != 0))
+            && self.outlasts_servers(meta)
+    }
+
+    /// Watches the tokens of all views and caches, until none is left.
     pub(super) fn start_watching_tokens(&self) {
-        if self.acl.is_some_and(|acl| acl.down_policy != DownPolicy::Deny)
-            && !self.is_watching_tokens.swap(true, Ordering::Relaxed)
-        {
+        if !self.is_watching_tokens.swap(true, Ordering::SeqCst) {
             tokio::spawn(self.clone().watch_tokens());
         }
     }
 
     async fn watch_tokens(self) {
         let mut watches = HashMap::<Owner, AbortOnDropHandle<()>>::new();
+        let mut polled = Instant::now();
         loop {
             sleep(TOKEN_SCAN_INTERVAL).await;
+            if polled.elapsed() >= TOKEN_POLL_INTERVAL && !self.router.selection.is_down() {
+                polled = Instant::now();
+                self.poll_own_tokens();
+            }
             let Some(mut owners) = self.scan_owners() else { return };
             owners.retain(|_, activity| !activity.is_followed);
             watches.retain(|owner, watch| owners.contains_key(owner) && !watch.is_finished());
@@ -78,27 +123,52 @@ impl Views {
         }
     }
 
-    /// Returns the owners of the views that can answer in an outage; `None` if no view is left.
+    /// Repeats the prepared queries that have their own token, which no probe can watch.
+    fn poll_own_tokens(&self) {
+        let views = self.table.lock().select(|it| matches!(it.query, Query::ExecuteQuery(_)));
+        for view in views {
+            let meta = view.contents.lock().meta();
+            if meta.is_some_and(|it| it.permissions.is_none() && self.needs_token_watch(&it)) {
+                let (consistency, form) = (Consistency::Stale, view.key.form);
+                let filter = view.key.filter.clone();
+                self.catch_up(
+                    &view,
+                    ReadOptions { consistency, filter, form, ..Default::default() },
+                );
+            }
+        }
+    }
+
+    /// Returns the owners of the results that can answer in an outage; `None` if none is left.
     fn scan_owners(&self) -> Option<HashMap<Owner, Activity>> {
+        let watched = self.watched_tokens.valid();
         let views = {
             let mut table = self.table.lock();
             table.remove_if(|view| view.idle() > VIEW_IDLE_MAX);
             let views = table.select(|_| true);
             if views.is_empty() {
-                // The table is still locked, so the next view starts another task.
-                self.is_watching_tokens.store(false, Ordering::Relaxed);
-                return None;
+                // The table is still locked, so the next view starts another task. So does the
+                // next watch, unless it is seen here.
+                self.is_watching_tokens.store(false, Ordering::SeqCst);
+                if self.watched_tokens.is_empty()
+                    || self.is_watching_tokens.swap(true, Ordering::SeqCst)
+                {
+                    return None;
+                }
             }
             views
         };
-        let mut owners = HashMap::<Owner, Activity>::new();
+        let mut owners: HashMap<Owner, Activity> =
+            watched.into_iter().map(|owner| (owner, Activity::default())).collect();
         for view in views {
             let meta = view.contents.lock().meta();
-            if meta.is_some_and(|meta| self.outlasts_servers(&meta)) {
+            if meta.is_some_and(|meta| self.needs_token_watch(&meta)) {
                 let owner = (view.key.datacenter.clone(), view.key.token.clone());
                 let activity = owners.entry(owner).or_default();
                 activity.is_followed |= view.usage.lock().is_followed;
-                activity.has_recent_read |= view.idle() < TOKEN_SCAN_INTERVAL;
+                // The result of a query with its own token says nothing about its caller.
+                let shows_token = !matches!(view.key.query, Query::ExecuteQuery(_));
+                activity.has_recent_read |= shows_token && view.idle() < TOKEN_SCAN_INTERVAL;
             }
         }
         Some(owners)
