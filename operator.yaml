@@ -2558,6 +2558,7 @@ spec:
                               - PodsUnprotected
                               - ProxyBlocked
                               - ProxyOutdated
+                              - DefaultAllow
                               - NodeSilent
                               - OpenAfterReboot
                               type: string

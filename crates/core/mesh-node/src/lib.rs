@@ -78,6 +78,8 @@ pub struct NodeReport {
     pub started_unprotected: BTreeSet<String>,
     /// Reason why changes of intentions or pods do not reach the proxy.
     pub outdated: Option<String>,
+    /// True if any of its pods admits callers that no intention names.
+    pub allows_by_default: bool,
     /// Number of all nodes with pods of the mesh, once they are counted. With it, an alert notices
     /// a node that has no proxy to report for it.
     pub nodes_with_pods: Option<usize>,

@@ -292,6 +292,8 @@ pub enum NodeProblemReason {
     ProxyBlocked,
     /// Changes of intentions or pods do not reach the proxy.
     ProxyOutdated,
+    /// The proxy admits callers without an intention, although the spec denies them.
+    DefaultAllow,
     /// No ready proxy reports, so the state is unknown.
     NodeSilent,
     /// The node is protected, but its pods can start unprotected after a reboot.
@@ -308,6 +310,7 @@ impl NodeProblemReason {
             Self::PodsUnprotected => "PodsUnprotected",
             Self::ProxyBlocked => "ProxyBlocked",
             Self::ProxyOutdated => "ProxyOutdated",
+            Self::DefaultAllow => "DefaultAllow",
             Self::NodeSilent => "NodeSilent",
             Self::OpenAfterReboot => "OpenAfterReboot",
         }

@@ -43,6 +43,8 @@ pub(crate) async fn follow_contact(node: &NodeProxy) {
         }
         let lasting = cause.filter(|_| last_contact.elapsed() > OUTDATED_AFTER);
         node.status.update(|report| report.outdated = lasting);
+        let allows = node.identities.lock().values().any(|it| it.allows_by_default());
+        node.status.update(|report| report.allows_by_default = allows);
         let count = count_nodes(node);
         node.status.update(|report| report.nodes_with_pods = Some(count));
     }

@@ -13,6 +13,15 @@ const LISTED_MAX: usize = 20;
 /// Characters of a message, which comes partly from the node.
 const MESSAGE_MAX: usize = 400;
 
+/// Protections that the spec asks for.
+#[derive(Clone, Copy)]
+pub(super) struct Expected {
+    /// The nodes have the CNI plugin.
+    pub plugin: bool,
+    /// Calls without an intention are denied.
+    pub denial: bool,
+}
+
 /// Observations of one node.
 #[derive(Default)]
 pub(super) struct ObservedNode {
@@ -66,9 +75,17 @@ impl ObservedNode {
         Some((Reason::PodsUnprotected, format!("the pod {} has not joined: {cause}", name(pod))))
     }
 
-    /// Returns the most serious problem. The risk of a reboot is no obstacle for new pods.
-    fn problem(&self, needs_plugin: bool) -> Option<(Reason, String)> {
-        self.obstacle(needs_plugin).or_else(|| self.missed_pod()).or_else(|| {
+    fn open_default(&self) -> Option<(Reason, String)> {
+        let text = "the node proxy allows calls without an intention; wait until all servers have restarted, and remove default_intention_policy from extraConfig";
+        let allows = self.reports().any(|it| it.allows_by_default);
+        allows.then(|| (Reason::DefaultAllow, text.to_owned()))
+    }
+
+    /// Returns the most serious problem. Neither the default nor the risk of a reboot is an
+    /// obstacle for new pods.
+    fn problem(&self, Expected { plugin, denial }: Expected) -> Option<(Reason, String)> {
+        let problem = self.obstacle(plugin).or_else(|| self.missed_pod());
+        problem.or_else(|| self.open_default().filter(|_| denial)).or_else(|| {
             let installed = self.reports().find(|it| it.plugin == PluginState::Installed)?;
             let cause = installed.reboot_risk.as_ref()?;
             let text = format!(
@@ -86,12 +103,12 @@ fn name(pod: &CachedPod) -> String {
 /// Returns the status for all nodes with a proxy or with pods of the mesh.
 pub(super) fn summarize(
     nodes: &BTreeMap<String, ObservedNode>,
-    needs_plugin: bool,
+    expected: Expected,
 ) -> MeshProtection {
     let mut status = MeshProtection::default();
     for (node, observed) in nodes {
         status.nodes += 1;
-        match observed.problem(needs_plugin) {
+        match observed.problem(expected) {
             Some((reason, message)) => {
                 let message = message.chars().take(MESSAGE_MAX).collect();
                 status.problems.push(NodeProblem { node: node.clone(), reason, message });
@@ -121,13 +138,15 @@ mod tests {
 
     use super::*;
 
+    const ALL: Expected = Expected { plugin: true, denial: true };
+
     fn status(reports: &[Option<&NodeReport>]) -> MeshProtection {
         let pod = json!({"metadata": {"name": "api", "namespace": "shop", "uid": "a"}});
         let node = ObservedNode {
             reports: reports.iter().map(|report| report.cloned()).collect(),
             pods: vec![Arc::new(serde_json::from_value::<SlimPod>(pod).expect("a Pod").into())],
         };
-        summarize(&[("n1".to_owned(), node)].into(), true)
+        summarize(&[("n1".to_owned(), node)].into(), ALL)
     }
 
     fn healthy() -> NodeReport {
@@ -166,9 +185,20 @@ mod tests {
         };
         let risky = node(Some("no copy".to_owned()));
         assert_eq!(risky.obstacle(true), None);
-        let found = summarize(&[("n1".into(), node(None)), ("n2".into(), risky)].into(), true);
+        let found = summarize(&[("n1".into(), node(None)), ("n2".into(), risky)].into(), ALL);
         let problems = Vec::from_iter(found.problems.iter().map(|it| (&*it.node, it.reason)));
         assert_eq!(problems, [("n2", Reason::OpenAfterReboot)]);
+    }
+
+    #[test]
+    fn a_proxy_that_allows_by_default_is_a_problem_if_the_spec_denies() {
+        let allowing = NodeReport { allows_by_default: true, ..healthy() };
+        // The older proxy of an update still serves connections.
+        let found = status(&[Some(&healthy()), Some(&allowing)]);
+        assert_eq!((found.protected_nodes, found.problems[0].reason), (0, Reason::DefaultAllow));
+        let node = ObservedNode { reports: vec![Some(allowing)], pods: Vec::new() };
+        assert_eq!(node.obstacle(true), None);
+        assert_eq!(node.problem(Expected { denial: false, ..ALL }), None);
     }
 
     #[test]

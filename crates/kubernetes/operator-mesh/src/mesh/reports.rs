@@ -12,9 +12,9 @@ use kube_support::diagnosis::is_ready;
 use kubernetes_catalog::cached_pod::CachedPod;
 use mesh_node::NodeReport;
 use model::{MeshTraffic, mesh_pod};
-use operator_api::ConsulCluster;
 use operator_api::names::Names;
 use operator_api::status::MeshStatus;
+use operator_api::{AclPolicy, ConsulCluster};
 use operator_runtime::caches::NoList;
 use operator_runtime::{Feature, Next, Outcome, ResourceContext, StatusPart as _};
 use tokio::sync::mpsc;
@@ -24,7 +24,7 @@ use super::blocked::Findings;
 use super::controller::has_mesh;
 use super::inputs;
 use super::outside_callers;
-use super::protection::{self, ObservedNode};
+use super::protection::{self, Expected, ObservedNode};
 
 /// Timeout for a response of a node proxy.
 const RESPONSE_MAX: Duration = Duration::from_secs(5);
@@ -101,8 +101,11 @@ impl MeshView {
             // The status does not need the many pairs of services.
             traffic.calls.clear();
         }
+        let acl = &self.cluster.spec.acl;
+        let denial = acl.enabled && acl.default_policy == AclPolicy::Deny;
+        let expected = Expected { plugin: self.needs_plugin(), denial };
         MeshStatus {
-            protection: Some(protection::summarize(&nodes, self.needs_plugin())),
+            protection: Some(protection::summarize(&nodes, expected)),
             ..outside_callers::summarize(&traffic, &self.pods)
         }
     }
