@@ -14,6 +14,7 @@ mod metrics_ports;
 pub mod node_proxy;
 pub mod proxy;
 pub mod redirect_traffic;
+mod token_file;
 pub mod troubleshoot;
 
 use super::command::{Command, DATACENTER, Run, SharedFlags};

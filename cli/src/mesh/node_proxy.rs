@@ -13,7 +13,6 @@ use tokio::net::TcpListener;
 
 use super::proxy::{GRACE, start};
 use crate::command::{Command, HTTP_ADDR, Outcome, Report, Run, SharedFlags, TLS_SERVER_NAME};
-use crate::connect::agent;
 use crate::flags::{Flag, Parsed, ValueKind};
 
 /// Socket between the proxy and its helper.
@@ -170,7 +169,7 @@ fn run(parsed: &Parsed) -> Outcome {
         });
     }
     let node = parsed.text(NODE).context("name the Kubernetes node with -node")?.to_owned();
-    let client = agent(parsed)?;
+    let client = super::token_file::agent(parsed)?;
     let metrics_address = parsed.text(METRICS_ADDR).map(str::parse).transpose();
     let metrics_address =
         metrics_address.map_err(|_| anyhow!("-metrics-addr needs an IP address and a port"))?;
@@ -244,7 +243,7 @@ fn servers(parsed: &Parsed) -> Result<Option<Client>> {
     let mut flags = parsed.flags.clone();
     flags.push((HTTP_ADDR.name, address));
     flags.extend(name.map(|name| (TLS_SERVER_NAME.name, name)));
-    agent(&Parsed { flags, args: Vec::new() }).map(Some)
+    super::token_file::agent(&Parsed { flags, args: Vec::new() }).map(Some)
 }
 
 /// Returns the auth method and the file with its credential.

@@ -13,7 +13,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::gateway;
 use crate::command::{Command, Outcome, Report, Run, SharedFlags};
-use crate::connect::agent;
 use crate::flags::{Flag, Parsed, ValueKind};
 
 /// Most threads that copy bytes.
@@ -126,7 +125,7 @@ enum Source {
 
 fn run(parsed: &Parsed) -> Outcome {
     let source = source(parsed, |name| std::env::var(name).ok())?;
-    let client = agent(parsed)?;
+    let client = super::token_file::agent(parsed)?;
     let registration = registration(parsed, &client, &source)?;
     start(parsed, async move |stop| {
         run_until_stopped(client, parsed, source, registration, stop).await
