@@ -4,6 +4,7 @@
 
 mod agent_changes;
 mod datacenters;
+mod defaults;
 mod deleted_tokens;
 mod exports;
 mod extensions;

@@ -1,6 +1,7 @@
 //! Results that client agents follow, seen from outside, with ACLs and TLS.
 
 mod access;
+mod revocation;
 mod streams;
 
 use std::process::Command;
