@@ -38,14 +38,22 @@ pub const NEEDS: Needs = Needs {
     ],
 };
 
-/// Runs the stage.
+/// Tests that wait for grace periods or restart whole clusters, which `--ci` omits.
+pub const LONG_TESTS: [&str; 4] = [
+    "::a_lost_permission_denies_",
+    "::sidecars_without_a_token_",
+    "::a_new_default_for_intentions_",
+    "::acls_that_are_turned_on_",
+];
+
+/// Runs the stage, with further arguments for the test program.
 ///
 /// # Errors
 /// Fails when Envoy cannot be fetched or a test fails.
-pub fn run(log: &Log) -> Result<()> {
+pub fn run(log: &Log, arguments: &[&str]) -> Result<()> {
     let envoy = envoy(log).context("fetching Envoy")?;
     let programs = [("CONCORD_ENVOY", envoy), ("CONCORD_PROMETHEUS", clients::prometheus()?)];
-    log.run(runner::tests("mesh", 4)?.envs(programs))
+    log.run(runner::tests("mesh", 4)?.args(arguments).envs(programs))
 }
 
 /// Returns the path of Envoy, fetched if it is not in the cache.

@@ -174,7 +174,8 @@ pub const STAGES: &[Stage] = &[
         Form::ci("the web UI in a browser", ui::stage).needs(&ui::NEEDS),
     ]),
     stage("mesh", Phase::Shared, &[AGENT, "--test=mesh"], &[
-        Form::ci("Envoy", mesh::run).needs(&mesh::NEEDS),
+        Form::ci("Envoy", |log| mesh::run(log, &skip(&mesh::LONG_TESTS))).needs(&mesh::NEEDS),
+        Form::all("lost permissions, all changes of the default", |log| mesh::run(log, &[])),
     ]),
     stage("conformance", Phase::Shared, &[AGENT, "--test=conformance"], &[
         Form::short(|log| suite(log, "conformance", Ignored::Skip)),
