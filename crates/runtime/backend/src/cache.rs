@@ -431,8 +431,8 @@ impl Follower {
         }
     }
 
-    /// Returns the successor of the result `held`. Only a current result waits for a
-    /// change, because the index of another one may belong to a state that no longer exists.
+    /// Returns the successor of the result `held`. Only a current result waits for a change,
+    /// because the index of another one may belong to a state that no longer exists.
     async fn refresh(
         &self,
         held: Option<ReadMeta>,

@@ -5,8 +5,8 @@
 //! `acl.token_ttl`, because its token may have lost access.
 //!
 //! An outage extends that time, so a result must not outlive a revocation even if nobody asks for
-//! it. A task executes the query again when its token changes. If the agent cannot watch that token,
-//! for example because the query has its own, the task does so after each `acl.token_ttl`.
+//! it. A task executes the query again when its token changes. If the agent cannot watch that
+//! token, for example because the query has its own, the task does so after each `acl.token_ttl`.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! The default for calls that no intention matches. It depends on the settings of the servers, which
-//! can restart with other ones while this agent and its proxies keep running.
+//! The default for calls that no intention matches. It depends on the settings of the servers,
+//! which can restart with other ones while this agent and its proxies keep running.
 
 use std::sync::OnceLock;
 use std::time::Duration;
