@@ -78,9 +78,21 @@ pub fn request_within(
     path: &str,
     body: &[u8],
 ) -> Result<Response, String> {
+    send(limit, address, method, path, &[], body)
+}
+
+/// Like [`request_within`], with headers.
+pub(crate) fn send(
+    limit: Duration,
+    address: SocketAddr,
+    method: &str,
+    path: &str,
+    headers: &[(&str, &str)],
+    body: &[u8],
+) -> Result<Response, String> {
     let stream = TcpStream::connect_timeout(&address, limit)
         .map_err(|error| format!("connect to {address}: {error}"))?;
-    exchange(stream, &encode(address, method, path, &[], body), limit)
+    exchange(stream, &encode(address, method, path, headers, body), limit)
 }
 
 fn encode(

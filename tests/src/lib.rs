@@ -40,6 +40,7 @@ mod threads;
 pub mod usage;
 mod wait;
 mod wan;
+pub mod witness;
 pub mod workloads;
 
 pub use address::LoopbackAddress;

@@ -63,8 +63,8 @@ pub const NEEDS: Needs = Needs {
 
 /// Programs that [`run_all`] needs in addition.
 pub const ALL_NEEDS: Needs = Needs {
-    tools: &[("curl", "curl"), ("dig", "bind9-dnsutils"), ("jq", "jq")],
-    servers: &[Server { package: "nginx", programs: &["nginx"], version_flag: "-v" }],
+    tools: &[],
+    servers: &[],
     downloads: &[("the newest Prometheus", |_| program("prometheus").map(drop))],
 };
 

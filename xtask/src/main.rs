@@ -31,6 +31,7 @@ mod mutants;
 mod operator;
 mod parallel;
 mod pods;
+mod procedures;
 mod processes;
 mod programs;
 mod progress;

@@ -30,6 +30,9 @@ const ENTER: &str = r#"mount --bind "$1" "$1" && mount -o remount,bind,ro / && i
 /// Lines of output that a failed test shows of each command.
 const PRINTED_LINES: usize = 20;
 
+/// Number of the last commands that a failed test shows.
+const PRINTED_COMMANDS: usize = 30;
+
 fn root() -> PathBuf {
     Path::new("..").canonicalize().expect("tests run in the directory of their package")
 }
@@ -150,6 +153,18 @@ impl Session {
         Self { bash: Running(bash), input, dir, logs: Vec::new() }
     }
 
+    /// Returns the home directory of the session.
+    #[must_use]
+    pub fn home(&self) -> PathBuf {
+        self.dir.path().join("home")
+    }
+
+    /// Returns the network namespace of a process, given by its ID in the session.
+    #[must_use]
+    pub fn network_of(&self, process: &str) -> PathBuf {
+        format!("/proc/{}/root/proc/{process}/ns/net", self.bash.0.id()).into()
+    }
+
     /// Runs commands of the page at `path`, and repeats each until it succeeds.
     pub fn follow(&mut self, path: &str, commands: &[PageCommand]) {
         for command in commands {
@@ -170,9 +185,25 @@ impl Session {
         }
     }
 
+    /// Runs a command of the test once, and returns its output.
+    ///
+    /// # Panics
+    /// Panics if it fails.
+    pub fn run_once(&mut self, text: &str) -> String {
+        self.follow_once(
+            "test",
+            &[PageCommand { text: text.to_owned(), ..PageCommand::default() }],
+        );
+        self.last_output()
+    }
+
     /// Repeats a command of the test until it succeeds, and returns its output.
     pub fn run(&mut self, text: &str) -> String {
         self.follow("test", &[PageCommand { text: text.to_owned(), ..PageCommand::default() }]);
+        self.last_output()
+    }
+
+    fn last_output(&self) -> String {
         self.logs.last().map(|(_, log)| text_of(log)).unwrap_or_default()
     }
 
@@ -215,7 +246,7 @@ impl Drop for Session {
             let _ = self.bash.0.wait();
             return;
         }
-        for (name, log) in &self.logs {
+        for (name, log) in &self.logs[self.logs.len().saturating_sub(PRINTED_COMMANDS)..] {
             let text = text_of(log);
             let lines: Vec<&str> = text.lines().collect();
             eprintln!(

@@ -9,7 +9,6 @@
 
 mod dataplane;
 mod prometheus;
-mod recipes;
 mod s3;
 
 use std::fs;

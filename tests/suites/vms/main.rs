@@ -1,29 +1,28 @@
-//! The package on three virtual machines, set up as the documentation says. Under writes and a held
-//! lock, they go through an upgrade, reboots, power cuts and a bad network.
+//! The package on three virtual machines, set up as the documentation says. Under the witness,
+//! they go through an upgrade, reboots, power cuts and a bad network.
 //!
 //! `cargo xtask vms` builds their disk and runs this test.
 
-mod application;
 mod machine;
 mod setup;
 
 use std::collections::HashSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use tests::eventually;
 use tests::machines::enter;
+use tests::witness::{Check, Host, Witness};
 
-use crate::application::Application;
 use crate::machine::{Machine, TIMEOUT, on_host};
 
 /// Faults of each machine's outgoing packets, in the words of `tc netem`.
 const BAD_NETWORK: &str = "delay 100ms 30ms loss 5%";
 
-/// The servers, and the application that uses them.
+/// The servers, and the witness that uses them.
 struct Installation {
     machines: [Machine; 3],
     token: String,
-    application: Application,
+    witness: Witness,
 }
 
 impl Installation {
@@ -47,32 +46,28 @@ impl Installation {
             let restarts = machine.run("systemctl show --property=NRestarts --value consul");
             assert_eq!(restarts, "0", "the agent on server-{} has crashed", machine.number);
         }
-        self.application.await_writes(20);
+        self.witness.await_writes(20);
         self.consul(0, "operator autopilot state | grep '^Failure Tolerance: *1'");
     }
 
-    /// Checks that the lock is held and that each server has all acknowledged writes. Prints the
-    /// results of a step.
+    /// Prints the report of the witness, and checks that each server has all acknowledged writes.
     fn check(&mut self, step: &str) {
         self.await_health();
-        self.application.check_lock();
-        let writes = self.application.report();
+        let report = self.witness.report(&[Check::Requests]);
+        assert!(report.faults.is_empty(), "{step}: {report}");
+        let writes = self.witness.acknowledged();
         for machine in 0..3 {
             // A follower applies a write a moment after the leader has acknowledged it.
             eventually(&format!("{step}: the keys on server-{}", machine + 1), TIMEOUT, || {
-                let text = self.consul(machine, "kv get -stale -recurse data/");
+                let text = self.consul(machine, "kv get -stale -recurse witness/data/");
                 let stored: HashSet<&str> = text.lines().collect();
-                let is_lost = |it: &&u64| !stored.contains(format!("data/{it}:{it}").as_str());
-                let lost: Vec<&u64> = writes.acknowledged.iter().filter(is_lost).collect();
+                let is_lost =
+                    |it: &&u64| !stored.contains(format!("witness/data/{it}:{it}").as_str());
+                let lost: Vec<&u64> = writes.iter().filter(is_lost).collect();
                 if lost.is_empty() { Ok(()) } else { Err(format!("lost: {lost:?}")) }
             });
         }
-        println!(
-            "{step}: lock held; all {} acknowledged writes on each server; {} failed; longest pause {:.1?}",
-            writes.acknowledged.len(),
-            writes.failed,
-            writes.longest_pause
-        );
+        println!("{step}: all {} acknowledged writes on each server; {report}", writes.len());
     }
 
     fn upgrade(&mut self) {
@@ -103,7 +98,7 @@ impl Installation {
     fn cut_power_of_leader(&mut self) {
         let [.., leader] = self.leader_last();
         self.machines[leader].cut_power();
-        self.application.await_writes(50);
+        self.witness.await_writes(50);
         self.machines[leader].power_on();
         self.check("power cut of the leader");
     }
@@ -120,7 +115,7 @@ impl Installation {
         for machine in &mut self.machines {
             machine.run(&format!("tc qdisc add dev eth0 root netem {BAD_NETWORK}"));
         }
-        self.application.await_writes(200);
+        self.witness.await_writes(200);
         for machine in &mut self.machines {
             machine.run("tc -s qdisc show dev eth0 | grep 'dropped [1-9]'");
             machine.run("tc qdisc del dev eth0 root");
@@ -144,13 +139,14 @@ fn nothing_that_was_acknowledged_is_lost() {
     setup::follow_tutorial(&mut machines[0]);
     println!("three-machines.md: each command has the result that the page shows");
     let token = setup::follow_production_guide(&mut machines);
-    let _client = setup::start_client(&mut machines[0], &token, &dir);
-    let mut installation = Installation { machines, token, application: Application::start() };
+    let _client = setup::start_client(&mut machines[0], &dir);
+    let client = Host::new("n9", Path::new("/proc/self/ns/net"));
+    let witness = Witness::start(&token, &[client], &[]);
+    let mut installation = Installation { machines, token, witness };
     installation.check("production.md");
     installation.upgrade();
     installation.reboot();
     installation.cut_power_of_leader();
     installation.cut_power_of_all();
     installation.damage_network();
-    installation.application.stop();
 }

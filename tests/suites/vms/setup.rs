@@ -45,9 +45,8 @@ pub fn follow_production_guide(machines: &mut [Machine; 3]) -> String {
     token
 }
 
-/// Starts the client agent of step 4 on the host, where no fault reaches it. Requests without a
-/// token use `token`.
-pub fn start_client(first: &mut Machine, token: &str, dir: &Path) -> Running {
+/// Starts the client agent of step 4 on the host, where no fault reaches it.
+pub fn start_client(first: &mut Machine, dir: &Path) -> Running {
     let commands = step(4, &[]);
     first.follow(split_before(&commands, "install ").0);
     for file in ["consul.hcl", "client.hcl", "consul-agent-ca.pem"] {
@@ -56,6 +55,5 @@ pub fn start_client(first: &mut Machine, token: &str, dir: &Path) -> Running {
     }
     let mut agent = Command::new(Program::ours().path());
     agent.args(["agent", "-config-file=consul.hcl", "-config-file=client.hcl", "-data-dir=client"]);
-    agent.arg(format!("-hcl=acl {{ tokens {{ default = \"{token}\" }} }}")).current_dir(dir);
-    Running::start(&mut agent, &dir.join("client.log"))
+    Running::start(agent.current_dir(dir), &dir.join("client.log"))
 }

@@ -11,7 +11,7 @@ use crate::runner::{self, MAIN_GROUP, select};
 use crate::stage::Log;
 use crate::{
     api_reference, clients, crds, docker, generated, go_client, kubernetes, local, mesh, operator,
-    reference, scripts, standalone, supply_chain, tidy, tools, ui,
+    procedures, reference, scripts, standalone, supply_chain, tidy, tools, ui,
 };
 
 /// Stages of `cargo xtask lint`.
@@ -191,9 +191,14 @@ pub const STAGES: &[Stage] = &[
             .needs(&operator::NEEDS),
         Form::all_groups(operator::run),
     ]),
+    stage("procedures", Phase::Shared, &[AGENT, "--test=procedures"], &[
+        Form::ci("one outage under the witness", procedures::run).needs(&procedures::NEEDS),
+        Form::all("all procedures of docs/operations", procedures::run_all)
+            .needs(&procedures::ALL_NEEDS),
+    ]),
     stage("clients", Phase::Shared, &[AGENT, "--test=clients"], &[
         Form::ci("third-party programs and libraries", clients::run).needs(&clients::NEEDS),
-        Form::all("the runbook's recipes, the newest Prometheus", clients::run_all)
+        Form::all("the newest Prometheus, the long tests", clients::run_all)
             .needs(&clients::ALL_NEEDS),
     ]),
     stage("docker", Phase::Shared, &[AGENT, "--test=docker"], &[

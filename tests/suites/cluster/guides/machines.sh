@@ -2,6 +2,7 @@
 # `start_machine NUMBER NAME` adds another.
 #
 # Each has its own network, host name, /etc, /var and /run. The session shares the network of the first.
+# Programs in its /var/bin take precedence.
 # They have no name servers, so agents must find names in /etc/hosts.
 # The functions below stand in for the programs of the same name. The user consul is another name for root.
 
@@ -10,7 +11,7 @@ export MACHINES=$HOME/.machines
 ssh() {
     local dir=$MACHINES/${1#root@}
     shift
-    (unset "${!CONSUL_@}"; nsenter --target "$(< "$dir/pid")" --net --mount --uts env -C "$dir" bash -c "$*")
+    (unset "${!CONSUL_@}"; nsenter --target "$(< "$dir/pid")" --net --mount --uts env -C "$dir" PATH="/var/bin:$PATH" bash -c "$*")
 }
 
 scp() {
@@ -37,13 +38,14 @@ systemctl() {
         start) [ -e "/run/$unit.pid" ] || start_unit "$unit" ;;
         stop) [ ! -e "/run/$unit.pid" ] || stop_unit "$unit" ;;
         restart) systemctl stop "$unit" && systemctl start "$unit" ;;
+        "kill --signal=SIGKILL") kill_unit "$unit" ;;
         enable) grep -qsx "$unit" /etc/systemd/enabled || echo "$unit" >> /etc/systemd/enabled ;;
         "enable --now") systemctl enable "$unit" && systemctl start "$unit" ;;
         "disable --now") sed -i "/^$unit\$/d" /etc/systemd/enabled && systemctl stop "$unit" ;;
         is-active) test -e "/run/$unit.active" ;;
         reload)
             signal=$(sed -n 's|^ExecReload=/bin/kill \(-[A-Z0-9]*\).*|\1|p' "/etc/systemd/system/$unit.service")
-            kill "${signal:--HUP}" "$(< "/run/$unit.pid")" ;;
+            kill "${signal:--HUP}" "$(< "/run/$unit.main")" ;;
         *) return 1 ;;
     esac
 }
@@ -65,12 +67,12 @@ print("ready")')
     fi
     (
         trap 'kill $child; wait $child; exit' TERM
-        trap 'kill -HUP $child' HUP
-        trap 'kill -USR2 $child' USR2
         while :; do
-            $command &
+            # shellcheck disable=SC2046,SC2086 # each word is a variable or an argument
+            env $(cat "/etc/consul.d/$1.env" 2> /dev/null) $command &
             child=$!
-            while kill -0 $child 2> /dev/null; do wait $child; done
+            echo $child > "/run/$1.main"
+            wait $child
             grep -qx Restart=always "$file" && sleep 2 || break
         done
         rm "/run/$1.pid" "/run/$1.active"
@@ -87,6 +89,17 @@ stop_unit() {
     rm -f "/run/$1.pid" "/run/$1.active"
 }
 
+kill_unit() {
+    kill -KILL "$(< "/run/$1.pid")" "$(< "/run/$1.main")"
+    tail --pid "$(< "/run/$1.main")" -s 0.1 -f /dev/null
+    rm -f "/run/$1.pid" "/run/$1.active"
+}
+
+cut_power() {
+    local unit
+    for unit in $(< /etc/systemd/enabled); do [ ! -e "/run/$unit.pid" ] || kill_unit "$unit"; done
+}
+
 # The machine stays down for so long that gossip declares it failed.
 reboot() {
     (
@@ -96,7 +109,7 @@ reboot() {
         for unit in $(< /etc/systemd/enabled); do systemctl start "$unit"; done
     ) >> /var/log/reboot.log 2>&1 < /dev/null &
 }
-export -f apt-get systemctl start_unit stop_unit reboot
+export -f apt-get systemctl start_unit stop_unit kill_unit cut_power reboot
 
 start_machine() (
     local address=10.0.0.$1 network=--net

@@ -7,8 +7,8 @@ use tests::guides::{Page, read, run, run_page};
 /// Folder of the reference of the HTTP API.
 const API_REFERENCE: &str = "docs/reference/api";
 
-/// Pages that need third-party programs, so that the suites `mesh`, `clients` and `programs` run
-/// them.
+/// Pages that need third-party programs, so that the suites `mesh`, `clients`, `programs` and
+/// `procedures` run them.
 const IN_OTHER_SUITES: &[&str] = &[
     "docs/guides/canary.md",
     "docs/guides/consul-template.md",

@@ -1,4 +1,4 @@
-"""Sends each named kind of request ten times per second, and prints one line for each result.
+"""Calls the team's service in three ways, ten times per second, and prints each result.
 
 Nothing is retried, so that each failure counts.
 """
@@ -9,7 +9,6 @@ import socket
 import sys
 import threading
 import time
-from pathlib import Path
 
 BALANCER = "10.0.0.9"
 TIMEOUT_SECONDS = 10
@@ -31,11 +30,10 @@ def resolve(service: str) -> str:
     return socket.inet_ntoa(response[len(query) + 12:len(query) + 16])
 
 
-def request(host: str, port: int, method: str = "GET", path: str = "/", token: str = "") -> None:
+def request(host: str, port: int) -> None:
     connection = http.client.HTTPConnection(host, port, timeout=TIMEOUT_SECONDS)
     try:
-        connection.request(method, path, str(time.time()) if token else None,
-                           {"X-Consul-Token": token})
+        connection.request("GET", "/")
         response = connection.getresponse()
         body = response.read()
     finally:
@@ -44,14 +42,7 @@ def request(host: str, port: int, method: str = "GET", path: str = "/", token: s
         raise OSError(f"status {response.status}: {body[:200]!r}")
 
 
-def write_key() -> None:
-    token = Path("/etc/traffic.token").read_text().strip()
-    request("127.0.0.1", 8500, "PUT", "/v1/kv/traffic/key", token)
-
-
 KINDS = {
-    "lookups": lambda: resolve("consul"),
-    "writes": write_key,
     "calls-by-dns": lambda: request(resolve("shop-web"), 8080),
     "calls-by-haproxy": lambda: request(BALANCER, 8081),
     "calls-by-nginx": lambda: request(BALANCER, 8082),
@@ -70,5 +61,5 @@ def repeat(kind: str) -> None:
         time.sleep(PAUSE_SECONDS)
 
 
-for name in sys.argv[1:]:
+for name in KINDS:
     threading.Thread(target=repeat, args=[name]).start()
