@@ -200,10 +200,16 @@ pub(crate) async fn start(
         server.as_ref().and_then(|it| crate::sharing::start(&config, &tasks, it.local(), &local));
     let server_list =
         config.server.then(|| server_list::start(&tasks, &directory, &lan, wan.clone()));
+    let client_data_dir = config.data_dir.clone().filter(|_| !config.server);
     let handles = agent_info::Handles {
         local: &local,
         sharing,
-        inspector: inspection::Inspector { lan: lan.clone(), connections, directory },
+        inspector: inspection::Inspector {
+            lan: lan.clone(),
+            connections,
+            directory,
+            client_data_dir,
+        },
         wan: wan.clone(),
         events,
         raft,

@@ -111,6 +111,8 @@ pub struct AgentReport {
     pub join_error: Option<String>,
     /// Requests per second that it refuses because of overload or a rate limit.
     pub throttled_per_second: f64,
+    /// Free space in the data directory of a client agent.
+    pub client_disk_free_bytes: Option<u64>,
     /// State of a server; `None` on a client agent.
     pub server: Option<ServerReport>,
 }

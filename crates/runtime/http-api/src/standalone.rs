@@ -62,6 +62,7 @@ impl StandaloneAgent {
                 lan: lan.clone(),
                 connections: connections.clone(),
                 directory: directory.clone(),
+                client_data_dir: None,
             },
             resolver: Resolver::new(lan.local().addr.port()),
             lan,

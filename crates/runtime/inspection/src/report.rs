@@ -1,6 +1,7 @@
 //! Report of one agent about itself and its links to the servers.
 
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use backend::tokens::now;
@@ -26,6 +27,8 @@ pub struct Inspector {
     pub connections: ConnectionPool,
     /// Known servers.
     pub directory: Directory,
+    /// Data directory of a client agent. A server reports its disk together with its Raft log.
+    pub client_data_dir: Option<PathBuf>,
 }
 
 impl Inspector {
@@ -33,7 +36,9 @@ impl Inspector {
     pub fn report(&self) -> BoxFuture<'_, AgentReport> {
         Box::pin(async move {
             let readings = self.connections.admission().meter().readings();
+            let disk = self.client_data_dir.as_deref().and_then(|it| platform::disk_usage(it).ok());
             let mut report = AgentReport {
+                client_disk_free_bytes: disk.map(|it| it.free),
                 node: self.lan.local().name.to_string(),
                 version: model::version::CONCORD_VERSION.to_owned(),
                 started: now(),

@@ -91,6 +91,7 @@ impl Server {
                 lan: lan.clone(),
                 connections: self.pool.clone(),
                 directory: self.directory.clone(),
+                client_data_dir: None,
             };
             // Before the probes, so that all servers describe the same moment.
             let server = self.server_report(token);

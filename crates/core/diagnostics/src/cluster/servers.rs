@@ -12,6 +12,8 @@ use crate::text::{excerpt, list};
 const SLOW_WRITE_MS: u64 = 100;
 /// Free space that a server needs in addition to one snapshot of its state, in bytes.
 const DISK_RESERVE_BYTES: u64 = 128 << 20;
+/// Free space below which the disk of a client agent counts as full, in bytes.
+const CLIENT_DISK_RESERVE_BYTES: u64 = 1 << 20;
 /// Use of the quota that causes a warning.
 const QUOTA_WARNING_PERCENT: u64 = 80;
 /// Use of the quota at which larger writes already fail.
@@ -221,6 +223,16 @@ pub(super) fn disks(evidence: &Evidence) -> Vec<Finding> {
             let remedy =
                 "Give the data directory a faster disk, or move other programs off that disk.";
             findings.push(Finding::new(Warning, node, cause, remedy));
+        }
+    }
+    for client in &evidence.reports {
+        if client.client_disk_free_bytes.is_some_and(|free| free < CLIENT_DISK_RESERVE_BYTES) {
+            let node = &client.node;
+            let cause =
+                format!("The disk of {node} is full, so it refuses new services and checks.");
+            let remedy =
+                "Free space on the disk of its data directory. The agent needs no restart.";
+            findings.push(Finding::new(Critical, node, cause, remedy));
         }
     }
     findings

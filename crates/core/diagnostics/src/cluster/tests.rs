@@ -54,6 +54,10 @@ fn one_fault_gives_one_finding_with_a_remedy() {
         ("disk of b is slow", |it| server(it, 1).write_ms = 300),
         ("b cannot write", |it| server(it, 1).is_disk_full = true),
         ("only 3 MiB left", |it| server(it, 1).disk_free_bytes = Some(3 << 20)),
+        ("disk of n1 is full", |it| {
+            let client = AgentReport { node: "n1".into(), ..AgentReport::default() };
+            it.reports.push(AgentReport { client_disk_free_bytes: Some(0), ..client });
+        }),
         ("c does not keep up", |it| server(it, 2).is_lagging = true),
         ("data of c differs", |it| server(it, 0).diverged = vec!["c".into()]),
         ("85% of its quota", |it| server(it, 0).state_bytes = 85),
