@@ -1,8 +1,7 @@
 //! Changes of gossip keys, certificates and their authority.
 
-use crate::site::{RESTART, Setup, Site};
+use crate::site::{GOSSIP, RESTART, Setup, Site};
 
-const GOSSIP: &str = "docs/operations/gossip-encryption.md";
 /// Library that changes the time that a process sees.
 const FAKETIME: &str = "/usr/lib/*/faketime/libfaketimeMT.so.1";
 

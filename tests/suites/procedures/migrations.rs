@@ -3,16 +3,17 @@
 
 use std::time::Instant;
 
-use tests::guides::{production_step, split_before};
+use tests::guides::{production_step, section, split_before};
 use tests::witness::{Check, Host};
 
-use crate::site::{Admin, CLIENTS, Excuse, PRODUCTION, RUNBOOK, Setup, Site};
+use crate::site::{Admin, CLIENTS, Excuse, GOSSIP, NEEDS_CONSUL, PRODUCTION, RUNBOOK, Setup, Site};
 
 const PAGE: &str = "docs/operations/migrating.md";
 const MOVED: Excuse =
     Excuse(Check::Requests, PAGE, "lose their connections to the agent once, and must retry");
 const JOIN_NEW: &str = r#"sed -i '/^retry_join/s/]/, "10.0.0.4", "10.0.0.5", "10.0.0.6"]/'"#;
 const LEAVE_OLD: &str = r#"sed -i '/^retry_join/s/=.*/= ["10.0.0.4", "10.0.0.5", "10.0.0.6"]/'"#;
+const JOIN_OLD: &str = r#"sed -i '/^retry_join/s/=.*/= ["10.0.0.1", "10.0.0.2", "10.0.0.3"]/'"#;
 const USE_NEW: &str = "export CONSUL_HTTP_ADDR=https://10.0.0.4:8501 SERVERS=$NEW_SERVERS";
 
 /// Starts a secured cluster in which all agents run Consul.
@@ -83,6 +84,34 @@ fn remove_old_servers(site: &mut Site) {
     site.until("! grep 'server-[123]' <(consul members)");
     site.run(&format!("{LEAVE_OLD} $MACHINES/10.0.0.{{4,5,6,7,8,13}}/etc/consul.d/consul.hcl"));
     site.run(r#"in_turn "$SERVERS" 'rm /etc/consul.d/migration.hcl && systemctl restart consul'"#);
+}
+
+/// Follows "Going back", for the time after the switch.
+fn go_back(site: &mut Site) {
+    let version = format!("-to={}", site.run("hashicorp-consul version | sed -n '1s/.* v//p'"));
+    let changes = [("DATA_DIR", "/var/lib/consul"), ("-to=1.16.4", &version), (NEEDS_CONSUL, "")];
+    let commands = section(PAGE, &["Going back"], &changes);
+    let find = |start: &str| split_before(&commands, start).1;
+    let exports = find(&format!("consul migrate export {version} -data-dir"));
+    let saved = Instant::now();
+    site.admin.follow_on(4, [&commands[0], &find("cp ")[0]]);
+    ignore_servers(site, [4, 5, 6]);
+    site.run(r#"at_once "$NEW_SERVERS" 'systemctl disable --now consul'"#);
+    site.witness.forget_writes(saved);
+    site.run(
+        "for m in $OLD_SERVERS; do scp $MACHINES/10.0.0.4/{concord.snap,keyring.json} $m: &&
+         ssh $m rm /etc/consul.d/limit.hcl; done; install_program consul $OLD_SERVERS",
+    );
+    for (machine, command) in [(1, 0), (2, 1), (3, 1)] {
+        site.admin.follow_on(machine, [&exports[command]]);
+    }
+    site.run("install_program hashicorp-consul $OLD_SERVERS");
+    site.run(r#"at_once "$OLD_SERVERS" 'systemctl enable --now consul'"#);
+    site.run(&format!("{JOIN_OLD} $MACHINES/10.0.0.{{7,8,13}}/etc/consul.d/consul.hcl"));
+    replace(site, "hashicorp-consul", "$BACKEND $CALLER");
+    for server in site.servers.clone() {
+        site.witness.observe(&server);
+    }
 }
 
 #[test]
@@ -164,6 +193,10 @@ fn the_servers_move_first() {
         site.run(r#"at_once "$OLD_SERVERS" 'systemctl reload consul'"#);
         site.run("wait $switch; status=$?; cat switch.log; test $status = 0");
         remove_old_servers(site);
+        site.admin.follow(GOSSIP, "Rotating the key", &[("$CLIENTS", "$CLIENTS $CALLER")]);
     });
+    let window = Excuse(Check::Requests, PAGE, "going back needs a maintenance window");
+    let stop = Excuse(Check::Writes, PAGE, "Stop all programs that write to the cluster");
+    site.change("Going back after the switch", &[window, stop], go_back);
     site.finish();
 }

@@ -9,6 +9,9 @@ use crate::site::{NO_LEADER, Setup, Site};
 /// Length of an outage. It exceeds the TTL of the sessions, and the patience with the diagnosis.
 const OUTAGE: Duration = Duration::from_secs(40);
 const FILL: &str = "! cat /dev/zero > /var/lib/consul/filler";
+/// Uses the space that a server frees by deleting its history.
+const EXHAUST: &str =
+    "for n in {1..30}; do head -c 400000 /dev/zero | consul kv put large - || break; done";
 const FREE: &str = "rm /var/lib/consul/filler";
 
 #[test]
@@ -53,6 +56,7 @@ fn agents_restart_on_full_disks() {
     });
     site.change("The leader restarts on a full disk", &[NO_LEADER], |site| {
         site.run(&format!("full=$(leader_last | sed 's/.* //') && ssh $full '{FILL}'"));
+        site.run(EXHAUST);
         site.witness.await_writes(50);
         site.run("ssh $full systemctl restart consul");
         site.witness.await_writes(50);
@@ -60,6 +64,7 @@ fn agents_restart_on_full_disks() {
     });
     site.change("All servers restart on full disks", &[NO_LEADER], |site| {
         site.run(&format!(r#"at_once "$SERVERS" '{FILL}'"#));
+        site.run(EXHAUST);
         std::thread::sleep(OUTAGE);
         site.run(r#"at_once "$SERVERS" 'systemctl restart consul'"#);
         std::thread::sleep(OUTAGE / 4);
@@ -91,6 +96,7 @@ fn damaged_emptied_and_exchanged_directories_are_repaired() {
     site.change("Servers with different states", &[], |site| {
         site.run("consul snapshot save -stale -http-addr=https://10.0.0.3:8501 differing.snap");
         site.empty_server(3);
+        site.await_vote(3);
     });
     site.change("Exchanged data directories", &[NO_LEADER], |site| {
         site.run("at_once '10.0.0.2 10.0.0.3' 'systemctl stop consul'");

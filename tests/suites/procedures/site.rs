@@ -9,8 +9,12 @@ use tests::witness::{Call, Check, Host, Report, Witness};
 
 pub const PRODUCTION: &str = "docs/operations/production.md";
 pub const RUNBOOK: &str = "docs/operations/runbook.md";
+pub const GOSSIP: &str = "docs/operations/gossip-encryption.md";
 pub const RECOVERY: &str = "docs/operations/recovery.md";
 pub const SNAPSHOTS: &str = "docs/operations/snapshots.md";
+
+/// Mark of the blocks that the tests of the guides cannot run.
+pub const NEEDS_CONSUL: &str = "<!-- not run: needs Consul -->";
 
 /// Local ports of the upstreams of `web`, which may call `api` but not `db`.
 pub const API: u16 = 9191;
@@ -74,8 +78,7 @@ impl Admin {
 
     /// Like [`Self::follow`], for blocks that other tests cannot run because they need Consul.
     pub fn follow_unmarked(&mut self, page: &str, heading: &str, replacements: &[(&str, &str)]) {
-        let mark = ("<!-- not run: needs Consul -->", "");
-        self.follow(page, heading, &[&[mark], replacements].concat());
+        self.follow(page, heading, &[&[(NEEDS_CONSUL, "")], replacements].concat());
     }
 
     /// Runs commands on a machine, with the management token once it exists.
@@ -170,6 +173,8 @@ impl Admin {
 pub struct Site {
     pub admin: Admin,
     pub witness: Witness,
+    /// The first three servers.
+    pub servers: [Host; 3],
     /// Reports of the changes with faults.
     failed: Vec<String>,
 }
@@ -201,7 +206,7 @@ impl Site {
         witness.expect_call(DB, Some(Call::Denied));
         let report = witness.report(&[Check::Requests]);
         assert!(report.faults.is_empty(), "before the first change: {report}");
-        Self { admin, witness, failed: Vec::new() }
+        Self { admin, witness, servers: servers.clone(), failed: Vec::new() }
     }
 
     pub fn run(&mut self, text: &str) -> String {

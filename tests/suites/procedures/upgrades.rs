@@ -32,7 +32,7 @@ fn the_release_is_upgraded_and_rolled_back() {
     });
     site.change("Rolling back, after the level was raised", &EMPTY_SERVERS, |site| {
         site.run("install_program earlier-consul $SERVERS");
-        site.start_again(saved, "true");
+        site.start_again(saved);
     });
     site.finish();
 }
