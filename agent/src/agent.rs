@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use config::{Config, Format, Loaded, MergedValues, Problems, Source};
-use http_api::control::{ControlHandle, ControlRequest, ReceivedSignal, Signals};
+use http_api::control::{ControlHandle, ControlRequest, LeaveError, ReceivedSignal, Signals};
 use model::{PendingSetting, Reloaded};
+use server_runtime::leave::{PATIENCE, SIGNAL_PATIENCE};
 use telemetry::log;
 use tokio::sync::mpsc;
 use verdict::reload::ReloadReport;
@@ -99,7 +100,7 @@ pub async fn run(loaded: Loaded, read_again: ReadAgain) -> anyhow::Result<StopMo
             return Ok(StopMode::Stop);
         }
     };
-    let (control, queue) = ControlHandle::channel();
+    let (control, mut queue) = ControlHandle::channel();
     let debug_config = loaded.debug_config();
     let mut settings =
         Settings { initial: loaded.settings.clone(), loaded: loaded.settings, pending: Vec::new() };
@@ -110,24 +111,30 @@ pub async fn run(loaded: Loaded, read_again: ReadAgain) -> anyhow::Result<StopMo
     tracing::info!(target: "agent::agent", "Consul agent running!");
     let reread = || read_again(&received);
     let result =
-        run_until_stopped(&mut parts, &config, &mut settings, &reread, &mut signals, queue).await;
+        run_until_stopped(&mut parts, &config, &mut settings, &reread, &mut signals, &mut queue)
+            .await;
     parts.notifier.stopping();
     let mut ending = match &result {
         Ok((ending, _)) => *ending,
         Err(_) => StopMode::Stop,
     };
+    let is_removed = matches!(result, Ok((_, Some(_))));
     tokio::select! {
-        () = end(&parts, &config, ending) => {}
+        () = end(&parts, &config, ending, is_removed) => {}
         signal = signals.next_ending() => {
             tracing::info!(target: "agent::agent", ?signal, "Caught second signal, Exiting");
             ending = StopMode::Stop;
         }
     }
     let (_, response) = result?;
-    if let Some(response) = response {
-        // The caller may have disconnected.
-        let _ = response.send(());
+    let queued = std::iter::from_fn(|| queue.try_recv().ok());
+    for request in response.map(ControlRequest::Leave).into_iter().chain(queued) {
+        if let (ControlRequest::Leave(response), StopMode::Leave) = (request, ending) {
+            // The caller may have disconnected.
+            let _ = response.send(Ok(()));
+        }
     }
+    drop(queue);
     parts.stop().await;
     Ok(ending)
 }
@@ -177,7 +184,7 @@ async fn request_auto_config(
     Ok((again, issued, received))
 }
 
-type Acknowledgment = Option<tokio::sync::oneshot::Sender<()>>;
+type Acknowledgment = Option<tokio::sync::oneshot::Sender<Result<(), LeaveError>>>;
 
 /// Handles control requests and signals until the agent must stop.
 async fn run_until_stopped(
@@ -186,7 +193,7 @@ async fn run_until_stopped(
     settings: &mut Settings,
     read_again: ConfigLoader<'_>,
     signals: &mut Signals,
-    mut queue: mpsc::Receiver<ControlRequest>,
+    queue: &mut mpsc::Receiver<ControlRequest>,
 ) -> anyhow::Result<(StopMode, Acknowledgment)> {
     let mut files = tokio::time::interval(FILES_INTERVAL);
     let joined = parts.joined.clone();
@@ -206,7 +213,17 @@ async fn run_until_stopped(
                 }
             }
             order = queue.recv() => match order {
-                Some(ControlRequest::Leave(response)) => return Ok((StopMode::Leave, Some(response))),
+                Some(ControlRequest::Leave(response)) => tokio::select! {
+                    left = leave_raft(parts, PATIENCE) => match left {
+                        Ok(()) => return Ok((StopMode::Leave, Some(response))),
+                        // The caller may have disconnected.
+                        Err(error) => drop(response.send(Err(error))),
+                    },
+                    signal = signals.next_ending() => {
+                        tracing::info!(target: "agent::agent", ?signal, "Caught while leaving");
+                        return Ok((StopMode::Stop, None));
+                    }
+                },
                 Some(ControlRequest::Reload(response)) => {
                     // The caller may have disconnected.
                     let _ = response.send(reload(parts, settings, read_again).await);
@@ -231,8 +248,19 @@ async fn run_until_stopped(
     }
 }
 
-/// Prepares the shutdown: leaves the cluster or transfers leadership.
-async fn end(parts: &RunningAgent, config: &Config, ending: StopMode) {
+/// Makes a server leave the Raft configuration. It is the only step of a leave that can fail, so it
+/// precedes all steps that cannot be undone.
+async fn leave_raft(parts: &RunningAgent, patience: Duration) -> Result<(), LeaveError> {
+    let Some(server) = &parts.server else { return Ok(()) };
+    server.local().leave(patience).await.map_err(|error| {
+        tracing::warn!(target: "agent::server", %error, "could not leave the Raft configuration");
+        LeaveError::Refused(error)
+    })
+}
+
+/// Prepares the shutdown: leaves the cluster or transfers leadership. `is_removed` is true if a
+/// server has left the Raft configuration already.
+async fn end(parts: &RunningAgent, config: &Config, ending: StopMode, is_removed: bool) {
     if let Some(list) = &parts.server_list {
         list.send_clients_away();
     }
@@ -241,7 +269,10 @@ async fn end(parts: &RunningAgent, config: &Config, ending: StopMode) {
             tracing::info!(target: "agent::agent", "Gracefully shutting down agent...");
             if let Some(server) = &parts.server {
                 server.hand_over().await;
-                server.leave_raft().await;
+            }
+            if !is_removed {
+                // A signal stops the server in any case, and the log has the error.
+                let _ = leave_raft(parts, SIGNAL_PATIENCE).await;
             }
             if let Some(wan) = &parts.wan {
                 wan.leave(LEAVE_TIMEOUT).await;

@@ -18,6 +18,16 @@ const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_s
 const LISTEN_TIME: Duration = Duration::from_secs(4);
 /// Maximum time for which a server with `-bootstrap` tries its join addresses first.
 const SEARCH_TIME: Duration = Duration::from_secs(5);
+/// Time in which gossip brings the tags of a server to the members of a large pool.
+const ANNOUNCEMENT_TIME: Duration = Duration::from_secs(3);
+
+/// Delays the bootstrap of a server that was emptied, but has kept its ID. Client agents send it
+/// requests until gossip shows that it has lost its cluster, and must get no empty answers.
+pub(crate) async fn announce_emptiness(raft: &RaftNode) {
+    if !raft.is_initialized() && raft.former_cluster().is_some() {
+        sleep(ANNOUNCEMENT_TIME).await;
+    }
+}
 
 /// Joins each entry, so that a server with `-bootstrap` knows the servers there before it decides.
 /// Ends early when the server belongs to a cluster, and at the latest after [`SEARCH_TIME`].

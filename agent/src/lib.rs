@@ -15,6 +15,7 @@ pub mod command;
 pub mod data_dir;
 pub mod drill;
 mod fixed_metrics;
+mod joining;
 mod memory;
 mod metrics;
 mod reload_socket;

@@ -305,25 +305,18 @@ impl RunningServer {
         let raft = self.raft.clone();
         let pool = lan.clone();
         tasks.spawn(async move {
+            crate::bootstrap::announce_emptiness(&raft).await;
             if expect == 1 {
                 crate::bootstrap::search_cluster(&raft, &pool, &resolver, &entries).await;
             }
             membership.run().await;
         });
-        tasks.spawn(crate::cluster_affinity::announce(self.raft.clone(), lan.clone()));
         let raft = self.raft.clone();
         let stop = tasks.stop.clone();
         tasks.spawn_critical(async move {
             let stopped = stop.run_until_cancelled(raft.stopped()).await;
             stopped.map_or(Ok(()), |reason| Err(anyhow::anyhow!("Raft stopped: {reason}")))
         });
-    }
-
-    /// Leaves the Raft configuration, so that this server no longer counts towards the quorum.
-    pub(crate) async fn leave_raft(&self) {
-        if let Err(error) = self.local.leave().await {
-            tracing::warn!(target: "agent::server", %error, "could not leave the Raft configuration");
-        }
     }
 
     /// Transfers leadership if this server is the leader, and sends other agents to other servers

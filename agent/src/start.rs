@@ -33,7 +33,6 @@ use rpc::pool::{ConnectionPool, Origin};
 use rpc::router::Router;
 use rpc::tls::{AgentTls, Role};
 use rpc::views::Views;
-use serf::join::{self, Resolver, RetryJoin};
 use serf::{Pool, PoolEvent, coordinates, member_tags};
 use server_runtime::peering;
 use server_runtime::peering::listener::ProxyConnection;
@@ -45,6 +44,7 @@ use xds_server::ServerList;
 
 use crate::auto_config::{self, AutoConfigResult};
 use crate::cluster_affinity::ClusterAffinity;
+use crate::joining::{self, Belonging};
 use crate::running_server::{RunningServer, ServerNetwork};
 use crate::systemd::Notifier;
 use crate::tasks::Tasks;
@@ -174,7 +174,7 @@ pub(crate) async fn start(
         None => remote_backend(&config, connections.clone(), &directory, &rates),
     };
     let received = issued.as_ref().and_then(|issued| issued.settings.clone());
-    follow_authority(&config, &tasks, &tls, &backend, &tokens, issued)?;
+    follow_authority(&config, &tasks, &tls, (&backend, &directory), &tokens, issued)?;
     let raft = server.as_ref().map(RunningServer::raft);
     let lan = serf_pools::start_lan(&config, &id, raft.and_then(RaftNode::cluster)).await?;
     watch_name(&tasks, &lan);
@@ -188,12 +188,12 @@ pub(crate) async fn start(
         tasks.spawn(auto_config::compare_settings(config.clone(), tls.clone(), used, lan.clone()));
     }
     let heard = lan.events();
-    let affinity = follow_servers(&tasks, &lan, &directory, &connections, &config);
+    let belonging = follow_servers(&tasks, &lan, &directory, &connections, &config, raft);
     if let Some(server) = &server {
         server.spawn_tasks(&tasks, &lan, &config, &tokens);
     }
     collect_metrics(&tasks, &lan, raft, &config.datacenter);
-    let local = start_registrations(&config, &tasks, &lan, &backend, settings, affinity).await?;
+    let local = start_registrations(&config, &tasks, &lan, &backend, settings, &belonging).await?;
     let events = Events::new(lan.clone(), local.clone(), backend.admission().clone());
     tasks.spawn(events.clone().run(heard, remote_exec(&config, &backend, &tokens)));
     let sharing =
@@ -224,7 +224,7 @@ pub(crate) async fn start(
     tasks.spawn(tls.clone().follow_files(rpc::tls::POLL_INTERVAL));
     let watches = WatchRunner::run(&config, &tokens)?;
     watches.report_tokens(&tasks, &lan, &backend, &local);
-    let joined = join_others(&config, &tasks, &lan, wan.as_ref(), &local);
+    let joined = joining::start(&config, &tasks, (&lan, wan.as_ref()), &belonging, &local);
     Ok(RunningAgent {
         reload_report: announce_reloads(&tasks, &lan),
         lan,
@@ -304,7 +304,7 @@ fn follow_authority(
     config: &Arc<Config>,
     tasks: &Tasks,
     tls: &Arc<AgentTls>,
-    backend: &Backend,
+    (backend, directory): (&Backend, &Directory),
     tokens: &Arc<Tokens>,
     issued: Option<AutoConfigResult>,
 ) -> Result<()> {
@@ -315,7 +315,7 @@ fn follow_authority(
         tasks.spawn(auto_config::renew_certificate(
             config.clone(),
             tls,
-            backend,
+            (backend, directory.clone()),
             tokens.clone(),
             issued,
         ));
@@ -379,18 +379,26 @@ fn watch_name(tasks: &Tasks, lan: &Pool) {
     });
 }
 
-/// Updates the server directory and its file from gossip. Returns the affinity of a client agent.
+/// Updates the server directory and its file from gossip. Returns the agent's bond to its cluster.
 fn follow_servers(
     tasks: &Tasks,
     lan: &Pool,
     directory: &Directory,
     connections: &ConnectionPool,
     config: &Config,
-) -> Option<Arc<ClusterAffinity>> {
+    raft: Option<&RaftNode>,
+) -> Belonging {
     remember_servers(tasks, directory);
-    let affinity = (!config.server)
-        .then(|| ClusterAffinity::start(tasks, directory, connections, config.data_dir.as_deref()));
-    let observer = affinity.clone();
+    let belonging = match raft {
+        Some(raft) => Belonging::Server(Box::new(raft.clone())),
+        None => Belonging::Client(ClusterAffinity::start(
+            tasks,
+            directory,
+            connections,
+            config.data_dir.as_deref(),
+        )),
+    };
+    let observer = belonging.clone();
     let lan = lan.clone();
     let directory = directory.clone();
     let datacenter = config.datacenter.clone();
@@ -404,23 +412,23 @@ fn follow_servers(
                 &directory.servers(),
                 Instant::now(),
             );
-            if let Some(affinity) = &observer {
+            if let Belonging::Client(affinity) = &observer {
                 affinity.observe(&members, &known);
             }
             directory.update_from_gossip(known);
             loop {
                 let before = std::mem::replace(&mut members, changes.next().await);
                 let changed = serf::differences(&before, &members).flat_map(<[_; 2]>::from);
-                if changed
-                    .flatten()
-                    .any(|it| member_tags::kind(it) == Some(member_tags::AgentKind::Server))
-                {
+                if changed.flatten().any(|it| {
+                    member_tags::kind(it) == Some(member_tags::AgentKind::Server)
+                        || it.tags.get(member_tags::JOINED_TAG).is_some()
+                }) {
                     break;
                 }
             }
         }
     });
-    affinity
+    belonging
 }
 
 /// Stores the directory when its addresses change.
@@ -517,10 +525,10 @@ async fn start_registrations(
     lan: &Pool,
     backend: &Backend,
     settings: local::LocalSettings,
-    affinity: Option<Arc<ClusterAffinity>>,
+    belonging: &Belonging,
 ) -> Result<Arc<LocalAgent>> {
     let Definitions { services, checks } = Definitions::read(&config.services, &config.checks)?;
-    let backend = backend.clone();
+    let (outage, backend) = (backend.outage(), backend.clone());
     let pool = lan.clone();
     let call: local::ServerCall = Arc::new(move |request| {
         let backend = backend.clone();
@@ -538,12 +546,12 @@ async fn start_registrations(
     let cluster_size = Box::new(move || pool.member_count());
     tasks.spawn(local::sync::follow_restores(local.clone(), lan.events(), cluster_size.clone()));
     tasks.spawn(serf::sync_report::announce(lan.clone(), local.sync_reports()));
-    if let Some(affinity) = affinity {
+    if let Belonging::Client(affinity) = belonging {
         // The catalog of another cluster lacks the registrations.
         let local = local.clone();
-        tasks.spawn(affinity.follow_moves(move || local.sync_now()));
+        tasks.spawn(affinity.clone().follow_moves(move || local.sync_now()));
     }
-    tasks.spawn(local::sync::run(local.clone(), call, cluster_size));
+    tasks.spawn(local::sync::run(local.clone(), call, cluster_size, outage));
     Ok(local)
 }
 
@@ -732,59 +740,5 @@ fn ui_settings(config: &Config) -> http_api::UiSettings {
         dashboards: config.ui.dashboards.clone().into_iter().collect(),
         dir: config.ui.dir.clone(),
         has_metrics: config.ui.metrics.is_some(),
-    }
-}
-
-/// Joins the pools in the background and retries until another member responds. Returns a
-/// notification for the LAN pool.
-fn join_others(
-    config: &Config,
-    tasks: &Tasks,
-    lan: &Pool,
-    wan: Option<&Pool>,
-    local: &Arc<LocalAgent>,
-) -> Arc<Notify> {
-    let joined = Arc::new(Notify::new());
-    let retry = RetryJoin {
-        entries: config.retry_join.clone(),
-        interval: config.retry_interval,
-        intervals_max: config.retry_max,
-        any_member: true,
-    };
-    if retry.entries.is_empty() {
-        joined.notify_one();
-    }
-    join_pool(tasks, lan, Resolver::new(config.ports.serf_lan), retry, joined.clone(), local);
-    if let Some((wan, port)) = wan.zip(config.ports.serf_wan) {
-        let retry = RetryJoin {
-            entries: config.retry_join_wan.clone(),
-            interval: config.retry_interval_wan,
-            intervals_max: config.retry_max_wan,
-            any_member: false,
-        };
-        join_pool(tasks, wan, Resolver::new(port), retry, Arc::default(), local);
-    }
-    joined
-}
-
-fn join_pool(
-    tasks: &Tasks,
-    pool: &Pool,
-    resolver: Resolver,
-    retry: RetryJoin,
-    reached: Arc<Notify>,
-    local: &Arc<LocalAgent>,
-) {
-    if !retry.entries.is_empty() {
-        let pool = pool.clone();
-        let local = local.clone();
-        let stop = tasks.stop.clone();
-        tasks.spawn_critical(async move {
-            let joined = stop
-                .run_until_cancelled(join::retry_join(&pool, &resolver, &retry, &reached))
-                .await;
-            local.sync_now();
-            joined.unwrap_or(Ok(()))
-        });
     }
 }

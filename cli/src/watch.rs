@@ -91,7 +91,7 @@ fn run(parsed: &Parsed) -> Outcome {
         let asked = client.agent_self().await;
         asked.context("Error querying Consul agent")?;
         let listen = |kind| signal(kind).context("Error listening for signals");
-        let mut follower = Follower::new(watch, client);
+        let mut follower = Follower::new(watch, client.clone());
         let mut failures = 0;
         let mut running = None;
         let follow = async {
@@ -101,7 +101,7 @@ fn run(parsed: &Parsed) -> Outcome {
                     Err(error) => {
                         failures += 1;
                         eprintln!("Watch errored: {error}");
-                        tokio::time::sleep(run::backoff(failures)).await;
+                        run::pause(&client, run::backoff(failures)).await;
                         continue;
                     }
                 };

@@ -1,17 +1,19 @@
 //! Client side of `auto_encrypt` and `auto_config`: requests a certificate from the servers and
 //! renews it.
 
+mod renewal;
 mod stored;
+
+pub use renewal::renew_certificate;
 
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use backend::Backend;
-use backend::ca_client::{self, Signed, WAIT};
-use backend::tokens::{self, Tokens};
+use backend::ca_client::Signed;
+use backend::{retry, tokens};
 use budget::Backoff;
 use config::{AutoConfigMethod, AutoConfigSettings, Config};
 use connect_ca::{Identity, IssuedCertificate, new_request};
@@ -21,6 +23,7 @@ use rpc::auto_config::{
     AutoConfigCall, AutoConfigRequest, AutoConfigResponse, SharedSettings, TrustInfo,
 };
 use rpc::connection::Connection;
+use rpc::directory::KnownServer;
 use rpc::frame::{ConnectionKind, HandshakeRequest};
 use rpc::limits::CALL_TIMEOUT;
 use rpc::message::{self, Method};
@@ -32,13 +35,13 @@ use serf::Pool;
 use serf::join::{Resolver, join_once};
 use serf::member_tags::known_servers;
 use server::request::RequestError;
+use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
 /// Backoff between two rounds of requests.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
-/// Time over which all agents spread the renewal of their certificates after a change of the root
-/// CA.
-const ROTATION_SPREAD: Duration = Duration::from_secs(5);
+/// Timeout for the question whether a server runs.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time for which a starting agent tries to update its stored settings.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval at which a running agent compares its settings with the settings of the servers.
@@ -78,12 +81,6 @@ impl AutoConfigResult {
     /// Returns the token that the servers have created for this agent.
     fn token(&self) -> Option<Token> {
         self.settings.as_ref()?.acl.tokens.agent.clone()
-    }
-
-    /// Returns the time of the next certificate renewal, which is the current time if the
-    /// certificate is invalid.
-    fn renew_at(&self) -> SystemTime {
-        self.signed().map_or(SystemTime::UNIX_EPOCH, |signed| signed.renew_at)
     }
 
     fn signed(&self) -> Result<Signed, RequestError> {
@@ -205,58 +202,82 @@ impl AutoConfigClient<'_> {
             .await?)
     }
 
+    /// Returns the configured addresses of the servers.
+    fn entries<'a>(&'a self, by: &'a AutoConfigMethod) -> &'a [String] {
+        match by {
+            AutoConfigMethod::Token => &self.config.retry_join,
+            AutoConfigMethod::Jwt { servers, .. } => servers,
+        }
+    }
+
     async fn request_until_answered(&self, by: &AutoConfigMethod) -> Result<AutoConfigResult> {
-        let port = self.config.ports.server;
-        let (entries, is_join) = match by {
-            AutoConfigMethod::Token => (self.config.retry_join.clone(), true),
-            AutoConfigMethod::Jwt { servers, .. } => (servers.clone(), false),
-        };
-        if entries.is_empty() {
+        if self.entries(by).is_empty() {
             bail!("auto_encrypt.tls requires the addresses of servers: set retry_join");
         }
-        let resolver = Resolver::new(port);
         let mut backoff = RETRY.with_jitter(0.8..1.2);
         let mut pool = None::<Pool>;
         loop {
-            let mut failures = Vec::new();
             let members = pool.as_ref().map(Pool::members).unwrap_or_default();
             let known = known_servers(&members, &self.config.datacenter, &[], Instant::now());
-            let known = known.iter().filter(|server| server.status == MemberStatus::Alive);
-            let known: Vec<String> = known.map(|server| server.address.to_string()).collect();
-            for entry in known.iter().chain(&entries) {
-                let mut addresses = match resolver.resolve(entry).await {
-                    Ok(addresses) => addresses,
-                    Err(error) => {
-                        failures.push(error.to_string());
-                        continue;
+            let Failures { causes, addresses } = match self.request_from_any(&known, by).await {
+                Ok(issued) => {
+                    if let Some(pool) = pool {
+                        pool.shutdown().await;
                     }
-                };
-                addresses.shuffle(&mut rand::rng());
-                for mut address in addresses {
-                    if is_join && !known.contains(entry) {
-                        // The entry can contain the gossip port.
-                        address.set_port(port);
-                    }
-                    match Box::pin(self.request_from(address, by)).await {
-                        Ok(issued) => {
-                            tracing::info!(target: "agent::introduction", %address, "a server gave a certificate");
-                            if let Some(pool) = pool {
-                                pool.shutdown().await;
-                            }
-                            return Ok(issued);
-                        }
-                        Err(error) => failures.push(format!("{address}: {error:#}")),
-                    }
+                    return Ok(issued);
                 }
-            }
+                Err(failures) => failures,
+            };
             let delay = backoff.advance();
             let retry_in_ms = delay.as_millis() as u64;
-            tracing::warn!(target: "agent::introduction", error = failures.join("; "), retry_in_ms, "no server gave a certificate, will retry");
-            if is_join && pool.is_none() {
+            tracing::warn!(target: "agent::introduction", error = causes.join("; "), retry_in_ms, "no server gave a certificate, will retry");
+            if matches!(by, AutoConfigMethod::Token) && pool.is_none() {
                 pool = self.rejoin().await;
             }
-            sleep(delay).await;
+            retry::pause(delay, || are_closed(&addresses)).await;
         }
+    }
+
+    /// Asks each live one of the `known` servers once, and then the configured ones.
+    async fn request_from_any(
+        &self,
+        known: &[KnownServer],
+        by: &AutoConfigMethod,
+    ) -> Result<AutoConfigResult, Failures> {
+        let port = self.config.ports.server;
+        let resolver = Resolver::new(port);
+        let mut failures = Failures::default();
+        let live = known.iter().filter(|server| server.status == MemberStatus::Alive);
+        let mut known = Vec::from_iter(live.map(|server| server.address.to_string()));
+        known.shuffle(&mut rand::rng());
+        for entry in known.iter().chain(self.entries(by)) {
+            let mut addresses = match resolver.resolve(entry).await {
+                Ok(addresses) => addresses,
+                Err(error) => {
+                    failures.causes.push(error.to_string());
+                    continue;
+                }
+            };
+            addresses.shuffle(&mut rand::rng());
+            for mut address in addresses {
+                if matches!(by, AutoConfigMethod::Token) && !known.contains(entry) {
+                    // The entry can contain the gossip port.
+                    address.set_port(port);
+                }
+                if failures.addresses.contains(&address) {
+                    continue;
+                }
+                match Box::pin(self.request_from(address, by)).await {
+                    Ok(issued) => {
+                        tracing::info!(target: "agent::introduction", %address, "a server gave a certificate");
+                        return Ok(issued);
+                    }
+                    Err(error) => failures.causes.push(format!("{address}: {error:#}")),
+                }
+                failures.addresses.push(address);
+            }
+        }
+        Err(failures)
     }
 
     /// Joins the gossip pool if this node was a member before, to find further servers. During a
@@ -303,6 +324,21 @@ impl AutoConfigClient<'_> {
         certificate.private_key_pem = key;
         Ok(AutoConfigResult { trust, certificate, settings })
     }
+}
+
+/// Result of a round of requests without a certificate.
+#[derive(Default)]
+struct Failures {
+    causes: Vec<String>,
+    /// Servers that were asked.
+    addresses: Vec<SocketAddr>,
+}
+
+/// Returns whether no server accepts connections at these addresses.
+async fn are_closed(addresses: &[SocketAddr]) -> bool {
+    let attempts = addresses.iter().map(|it| timeout(PROBE_TIMEOUT, TcpStream::connect(*it)));
+    let attempts = Vec::from_iter(attempts);
+    !futures::future::join_all(attempts).await.iter().any(|it| matches!(it, Ok(Ok(_))))
 }
 
 /// Returns the JWT, from the configuration or its file.
@@ -359,110 +395,4 @@ pub async fn compare_settings(
             tracing::error!(target: "agent::introduction", %server, "the server has other ACL, TLS or gossip settings than this agent has received: restart this agent to apply them");
         }
     }
-}
-
-/// Renews the certificate before it expires and when the servers' root CA changes. If it has
-/// expired, for example because the machine was suspended, the agent requests a new one as at the
-/// start.
-pub async fn renew_certificate(
-    config: Arc<Config>,
-    tls: Arc<AgentTls>,
-    backend: Backend,
-    tokens: Arc<Tokens>,
-    mut issued: AutoConfigResult,
-) {
-    let mut index = 0;
-    let mut backoff = RETRY.with_jitter(0.5..1.0);
-    let first_token = issued.token();
-    // The renewal time has a random part, which is computed once per certificate.
-    let mut renew_at = issued.renew_at();
-    loop {
-        let due = renew_at.duration_since(SystemTime::now()).unwrap_or_default();
-        match step(&config, &backend, &tokens.agent(), &issued, due, &mut index).await {
-            Ok(None) => backoff.failures = 0,
-            Ok(Some(renewed)) => {
-                backoff.failures = 0;
-                issued = renewed;
-                renew_at = issued.renew_at();
-                take(&config, &tls, &issued);
-            }
-            Err(error) => {
-                // Before the agent has joined, no server is reachable, and the renewal is not
-                // urgent.
-                if due.is_zero() {
-                    tracing::warn!(target: "agent::introduction", %error, "failed to renew the certificate of this agent, will retry");
-                }
-                sleep(backoff.advance()).await;
-                let has_ended =
-                    issued.signed().is_ok_and(|signed| signed.ends <= SystemTime::now());
-                if has_ended
-                    && let Ok(Some(reissued)) =
-                        Box::pin(request_auto_config(&config, &tls, tokens.agent())).await
-                {
-                    // The servers have deleted the previous token.
-                    if let Some((first, new)) = first_token.clone().zip(reissued.token()) {
-                        tokens.replace_agent(first, new);
-                    }
-                    issued = reissued;
-                    renew_at = issued.renew_at();
-                    take(&config, &tls, &issued);
-                }
-            }
-        }
-    }
-}
-
-fn take(config: &Config, tls: &AgentTls, issued: &AutoConfigResult) {
-    let taken = issued.given().and_then(|given| Ok(tls.give(given)?));
-    match taken {
-        Ok(()) => {
-            tracing::info!(target: "agent::introduction", "updated the certificate of this agent");
-        }
-        Err(error) => {
-            tracing::error!(target: "agent::introduction", "the new certificate is invalid: {error:#}");
-        }
-    }
-    let is_persistent = matches!(config.auto_config.by, Some(AutoConfigMethod::Jwt { .. }));
-    if let Some(path) = config.data_dir.as_deref().filter(|_| is_persistent).map(stored::path)
-        && let Err(error) = tokens::write(&path, issued)
-    {
-        tracing::warn!(
-            target: "agent::introduction",
-            %error,
-            "cannot write {}: the next start requires the intro token again",
-            path.display()
-        );
-    }
-}
-
-/// Waits until the certificate must be renewed or the root CAs change. Returns the new certificate
-/// if one is due.
-async fn step(
-    config: &Config,
-    backend: &Backend,
-    token: &Token,
-    issued: &AutoConfigResult,
-    due: Duration,
-    index: &mut u64,
-) -> Result<Option<AutoConfigResult>, RequestError> {
-    let mut trust = issued.trust.clone();
-    // The first request returns immediately.
-    let wait = if *index == 0 { WAIT } else { due };
-    if let Ok(known) = timeout(wait, ca_client::roots(backend, token, *index)).await {
-        let known = known?;
-        *index = known.index;
-        (trust.root, trust.trust_domain) = (known.roots.active, known.roots.trust_domain);
-        if trust == issued.trust && !due.is_zero() {
-            return Ok(None);
-        }
-        sleep(ROTATION_SPREAD.mul_f64(rand::random())).await;
-    }
-    let identity = identity(config, &trust.trust_domain);
-    let (names, addresses) = answers_to(&config.auto_config);
-    let signed = ca_client::sign(backend, token, &identity, &names, &addresses).await?;
-    Ok(Some(AutoConfigResult {
-        trust,
-        certificate: signed.issued,
-        settings: issued.settings.clone(),
-    }))
 }

@@ -43,8 +43,10 @@ fn written_by_consul(dir: &Path) -> Option<Json> {
     json.get("CARoots").is_some().then_some(json)
 }
 
+/// A certificate that is not valid yet counts, because the clock of a machine that has just booted
+/// can be behind, and the JWT may no longer work. The running agent replaces it.
 fn is_valid(result: &AutoConfigResult) -> bool {
-    result.signed().is_ok_and(|signed| signed.ends > SystemTime::now())
+    result.signed().is_ok_and(|signed| signed.validity.end > SystemTime::now())
 }
 
 #[derive(Deserialize)]

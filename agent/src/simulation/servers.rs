@@ -291,7 +291,7 @@ pub fn leave(server: usize) {
         let Some(service) = world::with(|world| world.service(server)) else { return };
         tokio::spawn(async move {
             // The server also stops if there is no leader to remove it.
-            let _outcome = service.0.leave().await;
+            let _outcome = service.0.leave(server_runtime::leave::SIGNAL_PATIENCE).await;
             tokio::time::sleep(DRAIN).await;
             world::after(Duration::ZERO, move || kill(server, false, false));
         });

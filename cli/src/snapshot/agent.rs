@@ -9,7 +9,7 @@ use std::time::{Duration, Instant, SystemTime};
 use anyhow::{Context as _, Result};
 use client::progress::stall_timeout;
 use client::{Client, Contender, LockOptions, PutOptions, QueryOptions};
-use local::watch::run::backoff;
+use local::watch::run::{backoff, pause};
 use model::backup::{self, LastBackup};
 use model::{Key, Timestamp, printable};
 use tokio::signal::unix::{SignalKind, signal};
@@ -169,7 +169,7 @@ impl Worker {
                 Err(error) => self.lock_failed(&format!("Cannot begin a session: {error}")),
             }
             tokio::select! {
-                () = sleep(delay) => {}
+                () = pause(&self.client, delay) => {}
                 _ = stop.wait_for(|stop| *stop) => {}
             }
         }

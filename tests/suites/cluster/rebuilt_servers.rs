@@ -65,6 +65,7 @@ fn a_client_agent_stays_with_its_cluster_until_that_is_silent() {
     }
     client.put("/v1/agent/service/register", r#"{"Name": "web"}"#);
     first.kill();
+    client.put(&format!("/v1/agent/join/{}", second.address()), "");
     assert_eq!(read(&client), "second");
     // The regular comparison with the catalog comes a minute or more after the restart.
     eventually("the service in the other catalog", Duration::from_secs(30), || {

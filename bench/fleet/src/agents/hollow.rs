@@ -66,7 +66,7 @@ impl HollowAgents {
         let size = move || members;
         let events = self.events.subscribe();
         tokio::spawn(local::sync::follow_restores(local.clone(), events, Box::new(size)));
-        tokio::spawn(local::sync::run(local.clone(), call, Box::new(size)));
+        tokio::spawn(local::sync::run(local.clone(), call, Box::new(size), backend.outage()));
         let name = local.node().node.clone();
         let coordinate = || {
             let height = rand::random_range(0.0001..0.001);

@@ -135,6 +135,29 @@ pub fn prune(view: &View, now: SystemTime) -> Option<Command> {
     Some(put(old.modify_index, ca))
 }
 
+/// Returns the command that replaces a root that is not valid yet, because a leader with a wrong
+/// clock has generated it. Roots from the configuration, from Vault or from the primary datacenter
+/// stay.
+///
+/// # Errors
+/// If the root or its key cannot be read.
+pub fn repair_root(view: &View, now: SystemTime) -> Result<Option<Command>, CaError> {
+    let is_early =
+        |ca: &MeshCa| ca.active_root().is_some_and(|it| root::is_early(&it.root_cert, now));
+    let Some(old) = view.mesh_ca().filter(|ca| is_early(ca) && has_generated_root(ca)) else {
+        return Ok(None);
+    };
+    let mut ca = MeshCa::clone(old);
+    root::backdate(&mut ca, now)?;
+    Ok(Some(put(old.modify_index, ca)))
+}
+
+fn has_generated_root(ca: &MeshCa) -> bool {
+    ca.provider() == CaProvider::Consul
+        && !ca.is_secondary()
+        && CaSettings::read(&ca.config).is_ok_and(|it| it.root_cert.is_empty())
+}
+
 fn check_provider(name: &str) -> Result<(), CaError> {
     match name {
         name if CaProvider::named(name).is_some() => Ok(()),

@@ -18,7 +18,7 @@ use x509_parser::error::X509Error;
 use super::commands::put;
 use super::error::CaError;
 use super::fields::{BACKDATE, domain_name, seconds, set_validity};
-use super::root::{authority_params, certificate_block, check_key_kind, public_kind};
+use super::root::{authority_params, certificate_block, check_key_kind, is_early, public_kind};
 use super::{keys, leaf, settings};
 
 /// Validity of an intermediate certificate. It is renewed after half of this time.
@@ -93,7 +93,7 @@ pub fn is_signed_by(certificate: &str, issuer: &str) -> Result<bool, CaError> {
     }
 }
 
-/// Returns whether a root has signed a certificate, and less than half of its lifetime has passed.
+/// Returns whether a root has signed a certificate, and it is in the first half of its lifetime.
 #[must_use]
 pub fn is_fresh(certificate: &str, root: &str, now: SystemTime) -> bool {
     let half = || {
@@ -102,6 +102,7 @@ pub fn is_fresh(certificate: &str, root: &str, now: SystemTime) -> bool {
         u64::try_from(validity.not_before.timestamp().midpoint(validity.not_after.timestamp())).ok()
     };
     matches!(is_signed_by(certificate, root), Ok(true))
+        && !is_early(certificate, now)
         && half().is_some_and(|half| seconds(now) < half)
 }
 

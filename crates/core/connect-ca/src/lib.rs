@@ -19,7 +19,9 @@ mod leaf;
 mod root;
 mod settings;
 
-pub use commands::{change, first_state, initialize, needs_vault, prune, put, reconfigured};
+pub use commands::{
+    change, first_state, initialize, needs_vault, prune, put, reconfigured, repair_root,
+};
 pub use error::{CaError, DISABLED, PairError};
 pub use external::{LeafNames, SignedLeaf};
 pub use identity::Identity;
@@ -33,7 +35,8 @@ pub use leaf::{
 };
 pub use root::{
     activate, check_config, check_key_kind, check_pair, cross_sign, external_root,
-    first_certificate, is_same_certificate, own_root, seconds_left, trust_domain_of,
+    first_certificate, is_early, is_same_certificate, own_root, seconds_left, trust_domain_of,
+    valid_from,
 };
 pub use settings::{CaChange, CaSettings, default_config, with_defaults};
 

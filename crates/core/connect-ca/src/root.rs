@@ -204,6 +204,48 @@ pub fn seconds_left(pem: &str, now: std::time::SystemTime) -> Option<i64> {
     Some(end - i64::try_from(seconds(now)).ok()?)
 }
 
+/// Returns the time from which all certificates of a chain in PEM format are valid.
+#[must_use]
+pub fn valid_from(chain: &str) -> SystemTime {
+    let start =
+        |block: Pem| u64::try_from(block.parse_x509().ok()?.validity().not_before.timestamp()).ok();
+    let starts = Pem::iter_from_buffer(chain.as_bytes()).map_while(Result::ok).filter_map(start);
+    UNIX_EPOCH + Duration::from_secs(starts.max().unwrap_or_default())
+}
+
+/// Returns whether the certificate of an authority starts later than small differences between
+/// clocks explain.
+#[must_use]
+pub fn is_early(certificate: &str, now: SystemTime) -> bool {
+    valid_from(certificate) > now + BACKDATE
+}
+
+/// Replaces the active root with one that is valid from `now` on. It keeps its name and its key, so
+/// all certificates stay valid under both. It also keeps its end, because `now` may be the wrong
+/// time.
+pub(super) fn backdate(ca: &mut MeshCa, now: SystemTime) -> Result<(), CaError> {
+    let key = keys::read(&ca.private_key)?;
+    ca.last_serial += 1;
+    let root = ca.roots.iter_mut().find(|it| it.active).ok_or(CaError::NoRoot)?;
+    let unreadable = || CaError::Settings("the active root cannot be read".to_owned());
+    let block = certificate_block(&root.root_cert).ok_or_else(unreadable)?;
+    let parsed = block.parse_x509().map_err(|_| unreadable())?;
+    let id = key_id(&parsed).ok_or_else(unreadable)?.to_vec();
+    let end = u64::try_from(parsed.validity().not_after.timestamp()).map_err(|_| unreadable())?;
+    let mut params = authority_params(&ca.cluster_id, subject(&parsed)?, id)?;
+    params.serial_number = Some(SerialNumber::from(ca.last_serial));
+    set_validity(&mut params, now - BACKDATE, UNIX_EPOCH + Duration::from_secs(end));
+    let certificate = params.self_signed(&key)?;
+    root.id = fingerprint(certificate.der());
+    root.root_cert = certificate.pem();
+    (root.serial_number, root.not_before) = (ca.last_serial, rfc3339(now - BACKDATE));
+    Ok(())
+}
+
+fn fingerprint(der: &[u8]) -> String {
+    hex_with_colons(digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, der).as_ref())
+}
+
 /// Returns the first certificate in a text in PEM format, and nothing else; `None` if there is no
 /// valid one.
 #[must_use]
@@ -256,9 +298,8 @@ fn to_root(
     serial_number: u64,
     validity: std::ops::Range<String>,
 ) -> CaRoot {
-    let fingerprint = digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, der);
     CaRoot {
-        id: hex_with_colons(fingerprint.as_ref()),
+        id: fingerprint(der),
         name: "Consul CA Root Cert".to_owned(),
         serial_number,
         external_trust_domain: cluster_id.to_owned(),

@@ -536,3 +536,41 @@ fn a_configuration_without_a_root_is_found_in_advance() {
         assert!(error.contains(reason), "{error}");
     }
 }
+
+#[test]
+fn a_root_from_the_future_is_replaced_and_its_certificates_stay_valid() {
+    let now = SystemTime::now();
+    let ahead = now + Duration::from_hours(2);
+    let mut store = Store::new();
+    let id = "11111111-2222-3333-4444-555555555555".to_owned();
+    let command = initialize(&store.reader().view(), &json!({}), id, ahead).expect("good settings");
+    let old = apply(&mut store, 1, &command.expect("there was no authority"));
+    let leaf = sign(&old, &service(&old, "web"), &[]).expect("signed");
+    let repair = |store: &Store, now| repair_root(&store.reader().view(), now).expect("readable");
+    assert!(repair(&store, ahead - Duration::from_secs(30)).is_none(), "a small difference");
+
+    let command = repair(&store, now).expect("a repair");
+    let new = apply(&mut store, 2, &command);
+    let [root] = &new.roots[..] else { panic!("{:?}", new.roots) };
+    assert!(root.active && valid_from(&root.root_cert) <= now && root.id != old.roots[0].id);
+    assert_eq!(root.not_after, old.roots[0].not_after);
+    assert!(is_chain(&[&leaf.cert_pem, &root.root_cert]));
+    assert!(repair(&store, now).is_none());
+
+    let config = json!({"PrivateKey": old.private_key, "RootCert": old.roots[0].root_cert});
+    changed(&mut store, 3, config);
+    assert!(repair(&store, now).is_none(), "the operator has chosen this certificate");
+}
+
+#[test]
+fn an_intermediate_from_the_future_is_not_fresh() {
+    let (_, ca) = begin();
+    let primary = PrimaryRoots { trust_domain: ca.trust_domain(), roots: ca.roots.clone() };
+    let (_, request) = new_intermediate(&primary, &json!({})).expect("a request");
+    let now = SystemTime::now();
+    let is_fresh_from = |seconds| {
+        let signed = sign_intermediate(&ca, &request, 1, now + Duration::from_secs(seconds));
+        is_fresh(&signed.expect("signed"), &ca.roots[0].root_cert, now)
+    };
+    assert_eq!([0, 100, 7200].map(is_fresh_from), [true, true, false]);
+}

@@ -109,6 +109,8 @@ pub struct AgentReport {
     pub unknown_fields: Vec<Refusal>,
     /// Reason why its `retry_join` has not succeeded yet.
     pub join_error: Option<String>,
+    /// Reason why this client agent uses none of the running servers.
+    pub cluster_obstacle: Option<String>,
     /// Requests per second that it refuses because of overload or a rate limit.
     pub throttled_per_second: f64,
     /// Free space in the data directory of a client agent.
@@ -179,6 +181,10 @@ pub struct ServerReport {
     pub has_switched: bool,
     /// Stored rows that a write could not create, if it is the leader.
     pub invalid_rows: InvalidRows,
+    /// Time until the root of the mesh becomes valid; 0 if it is.
+    pub root_starts_in_seconds: u64,
+    /// The same for the intermediate certificate of this datacenter.
+    pub intermediate_starts_in_seconds: u64,
 }
 
 /// Stored rows with a name that can never match, or with another invalid value.
@@ -264,6 +270,8 @@ pub struct Certificate {
     pub seconds_left: u64,
     /// True if it should have been renewed.
     pub expires_soon: bool,
+    /// Time until it becomes valid; 0 if it is.
+    pub starts_in_seconds: u64,
 }
 
 /// Port of an agent.

@@ -25,9 +25,9 @@ pub mod wire;
 
 pub use crate::coordinate::Coordinate;
 pub use crate::core::{
-    Admission, CommandError, CoreConfig, Encryption, FrameCipher, GossipCore, KeyChange, LazyFrame,
-    OpenedFrame, Output, Problem, ProblemKind, QueryId, QueryRequest, QueryResponses,
-    StateSnapshot, StreamId, is_concord,
+    Admission, CommandError, CoreConfig, Encryption, FrameCipher, GossipCore, JoinCondition,
+    KeyChange, LazyFrame, OpenedFrame, Output, Problem, ProblemKind, QueryId, QueryRequest,
+    QueryResponses, StateSnapshot, StreamId, is_concord,
 };
 pub use keyring::{KeyError, Keyring};
 pub use member::{Member, PoolEvent, Status};

@@ -21,7 +21,6 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::Backend;
 use crate::authentication::{self, principal};
-use crate::retry::delay_after;
 use crate::token_watch::TokenWatch;
 use crate::tokens::{Tokens, now};
 
@@ -387,9 +386,10 @@ fn follow(resolver: Weak<Inner>, token: Token, mut watch: TokenWatch) -> BoxFutu
                 Ok(entry) if entry.permissions.is_ok() => return resolver.store(&token, entry),
                 // With the outdated entry, the next request asks again. The token may be back then.
                 Ok(_) => return,
-                Err(error) => {
+                Err(_) => {
+                    let outage = resolver.0.backend.outage();
                     drop(resolver);
-                    sleep(delay_after(&error, &mut backoff)).await;
+                    outage.pause(backoff.advance()).await;
                 }
             }
         }

@@ -1,6 +1,7 @@
 //! Client for the servers' certificate authority: fetches the CA roots and requests certificates.
 
 use std::net::IpAddr;
+use std::ops::Range;
 use std::time::{Duration, SystemTime};
 
 use connect_ca::{DISABLED, Identity, IssuedCertificate, new_request};
@@ -10,14 +11,8 @@ use server::request::{Consistency, ReadOptions, RequestError};
 
 use crate::Backend;
 
-/// Duration of each blocking query for the roots. The system clock is checked at the same interval,
-/// because it may be changed.
+/// Duration of each blocking query for the roots.
 pub const WAIT: Duration = Duration::from_secs(60);
-/// Fraction of its lifetime after which a certificate may be renewed. The renewal happens at a
-/// random time between this and this plus [`RENEW_SPREAD`].
-const RENEW_AFTER: f64 = 0.6;
-/// Range of the random renewal time, as a fraction of the lifetime. See [`RENEW_AFTER`].
-const RENEW_SPREAD: f64 = 0.3;
 
 /// Parts of the CA roots that certificates depend on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -39,15 +34,13 @@ pub struct KnownRoots {
     pub index: u64,
 }
 
-/// Certificate with its private key and renewal time.
+/// Certificate with its private key.
 #[derive(Clone)]
 pub struct Signed {
     /// Certificate and private key.
     pub issued: IssuedCertificate,
-    /// Expiration time.
-    pub ends: SystemTime,
-    /// Time of the next renewal.
-    pub renew_at: SystemTime,
+    /// Time in which the whole chain is valid.
+    pub validity: Range<SystemTime>,
 }
 
 impl Signed {
@@ -58,11 +51,8 @@ impl Signed {
     pub fn new(mut issued: IssuedCertificate, key: String) -> Result<Self, RequestError> {
         let time = |text: &str| humantime::parse_rfc3339(text).map_err(|error| unreadable(&error));
         issued.private_key_pem = key;
-        let begins = time(&issued.valid_after)?;
-        let ends = time(&issued.valid_before)?;
-        let life = ends.duration_since(begins).unwrap_or_default();
-        let renew_at = begins + life.mul_f64(RENEW_AFTER + RENEW_SPREAD * rand::random::<f64>());
-        Ok(Self { issued, ends, renew_at })
+        let begins = time(&issued.valid_after)?.max(connect_ca::valid_from(&issued.cert_pem));
+        Ok(Self { validity: begins..time(&issued.valid_before)?, issued })
     }
 }
 

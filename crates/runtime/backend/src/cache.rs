@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::Backend;
-use crate::retry::{delay_after, is_refusal};
+use crate::retry::is_refusal;
 
 /// Maximum number of cached results.
 const ENTRIES_MAX: usize = 2048;
@@ -418,8 +418,9 @@ impl Follower {
                 (Err(error), Some((_, arrived))) if !is_refusal(&error) => {
                     is_current = false;
                     self.lose(NOTICE_MAX.min(arrived.elapsed()));
+                    let outage = self.backend.outage();
                     tokio::select! {
-                        () = sleep(delay_after(&error, &mut backoff)) => {}
+                        () = outage.pause(backoff.advance()) => {}
                         () = self.idle() => return,
                     }
                 }

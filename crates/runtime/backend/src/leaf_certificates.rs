@@ -1,6 +1,6 @@
 //! Leaf certificates of services on this agent. The agent creates the private keys and returns them
-//! only to authorized callers. Each certificate is renewed before it expires and when the CA root
-//! changes, as long as it is still requested.
+//! only to authorized callers. Each certificate is renewed when its [`Renewal`] is due and when the
+//! CA root changes, as long as it is still requested.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,11 +14,12 @@ use model::Token;
 use parking_lot::Mutex;
 use server::request::RequestError;
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::ca_client::{self, KnownRoots, Roots, WAIT};
-use crate::retry::{delay_after, is_refusal};
+use crate::ca_client::{self, KnownRoots, Roots, Signed, WAIT};
+use crate::renewal::{self, Renewal};
+use crate::retry::is_refusal;
 use crate::{Backend, cache};
 
 /// Bounds of the maximum number of cached certificates. Each dataplane has its own token, and so
@@ -40,9 +41,6 @@ const RETRY: Backoff =
     Backoff::new(Duration::from_millis(500), Duration::from_secs(30)).with_jitter(0.5..1.0);
 /// Period over which renewals are spread after the CA root has changed.
 const ROTATION_SPREAD: Duration = Duration::from_secs(2);
-/// Interval at which the wall clock is read while a renewal is pending. Timers do not notice when
-/// it jumps.
-const CLOCK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Certificate in the format of the HTTP API.
 #[derive(Clone)]
@@ -260,7 +258,7 @@ impl LeafCertCache {
 struct CurrentLeaf {
     roots: Roots,
     index: u64,
-    renew_at: SystemTime,
+    renewal: Renewal,
     ends: SystemTime,
 }
 
@@ -292,7 +290,6 @@ impl Renewer {
                 Err(error) => {
                     let service = self.holder.name();
                     tracing::warn!(target: "agent::leaf", %error, service, "failed to renew a certificate, will retry");
-                    let delay = delay_after(&error, &mut backoff);
                     if held
                         .as_ref()
                         .is_some_and(|held: &CurrentLeaf| held.ends <= SystemTime::now())
@@ -301,7 +298,7 @@ impl Renewer {
                     }
                     // Fetch the CA roots again instead of waiting for a change.
                     roots_index = 0;
-                    sleep(delay).await;
+                    self.backend.outage().pause(backoff.advance()).await;
                 }
             }
         }
@@ -314,15 +311,18 @@ impl Renewer {
         held: &mut Option<CurrentLeaf>,
         roots_index: u64,
     ) -> Result<u64, RequestError> {
-        let due = match &*held {
-            Some(held) if roots_index > 0 => held.renew_at,
-            // The servers return the roots immediately.
-            _ => SystemTime::now() + WAIT,
+        let renewal = held.as_ref().filter(|_| roots_index > 0).map(|held| held.renewal.clone());
+        let due = async {
+            match renewal {
+                Some(renewal) => renewal.due(SystemTime::now, &self.wake).await,
+                // The servers return the roots immediately.
+                None => sleep(WAIT).await,
+            }
         };
         let update = tokio::select! {
             update = ca_client::roots(&self.backend, &self.token, roots_index) => update,
             // The roots have not changed.
-            () = sleep_until(due, SystemTime::now, &self.wake) => return self.renew(held, None).await.map(|()| roots_index),
+            () = due => return self.renew(held, None).await.map(|()| roots_index),
         };
         let KnownRoots { roots, index, .. } = update?;
         if let Some(held) = held.as_ref().filter(|held| held.roots != roots) {
@@ -350,60 +350,46 @@ impl Renewer {
                 ));
             }
         };
-        let is_good = |held: &CurrentLeaf| held.roots == roots && SystemTime::now() < held.renew_at;
+        let is_good =
+            |held: &CurrentLeaf| held.roots == roots && !held.renewal.is_due(SystemTime::now());
         if held.as_ref().is_some_and(is_good) {
             return Ok(());
         }
-        let (leaf, ends, renew_at) =
-            self.issue(&roots, held.as_ref().map_or(0, |held| held.index)).await?;
+        let Signed { mut issued, validity } = self.issue(&roots).await?;
         cache::fetched("connect_ca_leaf");
-        *held = Some(CurrentLeaf { roots, index: leaf.index, renew_at, ends });
-        self.sender.send_replace(Some(Ok(leaf)));
+        let now = SystemTime::now();
+        if held.as_mut().is_some_and(|it| it.roots == roots && it.renewal.outlasts(&validity, now))
+        {
+            return Ok(());
+        }
+        // The index must increase even if the index of the state does not, so that blocking queries
+        // see the new certificate.
+        let index = issued.modify_index.max(held.as_ref().map_or(0, |held| held.index) + 1);
+        issued.modify_index = index;
+        let json = model::to_json(&issued).map_err(|error| {
+            RequestError::failed(format!("failed to encode the certificate: {error}"))
+        })?;
+        let renewal = Renewal::new(&validity, held.as_ref().map(|held| &held.renewal), now);
+        // If the clocks disagree, the servers have no better certificate until the next attempt.
+        let ends = validity.end.max(now + 2 * renewal::RETRY.max);
+        *held = Some(CurrentLeaf { roots, index, renewal, ends });
+        self.sender.send_replace(Some(Ok(Leaf { json: json.into(), index, ends })));
         Ok(())
     }
 
-    /// Creates a private key and requests its certificate. Returns them with the expiration and
-    /// renewal times.
-    async fn issue(
-        &self,
-        roots: &Roots,
-        last_index: u64,
-    ) -> Result<(Leaf, SystemTime, SystemTime), RequestError> {
+    /// Creates a private key and requests its certificate.
+    async fn issue(&self, roots: &Roots) -> Result<Signed, RequestError> {
         let (trust_domain, datacenter) = (roots.trust_domain.clone(), self.datacenter.clone());
         let identity = match self.holder.clone() {
             Holder::Service(name) => Identity::Service { trust_domain, datacenter, name },
             Holder::MeshGateway => Identity::MeshGateway { trust_domain, datacenter },
         };
-        let mut signed =
-            ca_client::sign(&self.backend, &self.token, &identity, &self.host_names, &[]).await?;
-        // The index must increase even if the index of the state does not, so that blocking queries
-        // see the new certificate.
-        let index = signed.issued.modify_index.max(last_index + 1);
-        signed.issued.modify_index = index;
-        let json = model::to_json(&signed.issued).map_err(|error| {
-            RequestError::failed(format!("failed to encode the certificate: {error}"))
-        })?;
-        let now = SystemTime::now();
-        if signed.ends <= now {
-            // The servers have no better certificate, and asking them without a delay would
-            // overload them.
-            tracing::warn!(target: "agent::leaf", "a new certificate has already expired: synchronize the clocks of this agent and the servers");
-            (signed.renew_at, signed.ends) = (now + RETRY.max, now + 2 * RETRY.max);
-        }
-        Ok((Leaf { json: json.into(), index, ends: signed.ends }, signed.ends, signed.renew_at))
+        ca_client::sign(&self.backend, &self.token, &identity, &self.host_names, &[]).await
     }
 
     fn is_idle(&self) -> bool {
         let used = Duration::from_secs(self.used.load(Ordering::Relaxed));
         used + IDLE_MAX < self.started.elapsed()
-    }
-}
-
-/// Waits until `clock` has reached a time, even if it jumps.
-async fn sleep_until(due: SystemTime, clock: impl Fn() -> SystemTime, wake: &Notify) {
-    while let Some(left) = due.duration_since(clock()).ok().filter(|left| !left.is_zero()) {
-        // Both results only mean that the clock is read again.
-        let _ = timeout(left.min(CLOCK_INTERVAL), wake.notified()).await;
     }
 }
 
@@ -430,19 +416,5 @@ mod tests {
         assert!(cache.is_full_for(&Token::new("c")));
         tokio::time::advance(Duration::from_secs(UNUSED_SECONDS)).await;
         assert!(!cache.is_full_for(&Token::new("c")));
-    }
-
-    #[tokio::test]
-    async fn a_renewal_is_due_when_the_clock_jumps_past_it() {
-        let hours = AtomicU64::new(0);
-        let wake = Notify::new();
-        let at = |hours| SystemTime::UNIX_EPOCH + Duration::from_secs(hours * 3600);
-        let mut renewal =
-            Box::pin(sleep_until(at(48), || at(hours.load(Ordering::Relaxed)), &wake));
-        wake.notify_one();
-        assert!(timeout(Duration::ZERO, &mut renewal).await.is_err());
-        hours.store(100, Ordering::Relaxed);
-        wake.notify_one();
-        assert!(timeout(Duration::ZERO, renewal).await.is_ok());
     }
 }

@@ -19,6 +19,7 @@ pub mod listen;
 pub mod pipeline;
 pub mod query_cache;
 pub mod rate_limit;
+pub mod renewal;
 pub mod retry;
 #[cfg(test)]
 mod revocation_tests;
@@ -81,6 +82,11 @@ pub trait RequestHandler: Send + Sync {
     fn watch_token(&self, _datacenter: &str, _token: &Token, _held: u64) -> Option<TokenWatch> {
         None
     }
+
+    /// Returns whether this agent is known to reach no leader.
+    fn lacks_leader(&self) -> bool {
+        false
+    }
 }
 
 /// Access to the replicated state. Clones share the same handler.
@@ -99,6 +105,13 @@ impl Backend {
     #[must_use]
     pub fn admission(&self) -> &AdmissionController {
         &self.1
+    }
+
+    /// Returns the handle with which retries notice the end of an outage.
+    #[must_use]
+    pub fn outage(&self) -> retry::Outage {
+        let handler = self.0.clone();
+        retry::Outage::new(move || handler.lacks_leader())
     }
 
     /// Executes an operation in a datacenter, which is empty for the local one.

@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::Backend;
-use crate::retry::{delay_after, is_refusal};
+use crate::retry::is_refusal;
 use crate::token_watch::TokenWatch;
 
 /// Maximum memory of the cached results, in bytes.
@@ -201,7 +201,7 @@ impl Follower {
                         return self.store(Execution { meta, found: Arc::new(found), at }, used);
                     }
                     Err(error) if is_refusal(&error) => break,
-                    Err(error) => sleep(delay_after(&error, &mut backoff)).await,
+                    Err(_) => self.backend.outage().pause(backoff.advance()).await,
                 }
             }
             if let Some(entries) = self.entries.upgrade() {

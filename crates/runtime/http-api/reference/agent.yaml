@@ -83,6 +83,7 @@ endpoints:
 - name: PUT /v1/agent/leave
   permission: '`agent:write`'
   about: The node and its services are removed from the catalog, and its sessions end. A server also gives up its vote.
+    If it cannot, the status is 500 and the server keeps running.
   example: |
     $ curl -X PUT 127.0.0.2:8500/v1/agent/leave
 

@@ -10,8 +10,9 @@ const QUEUE: usize = 16;
 /// Request to the agent.
 #[derive(Debug)]
 pub enum ControlRequest {
-    /// Leave the cluster, respond, then exit with status 0.
-    Leave(oneshot::Sender<()>),
+    /// Leave the cluster, respond, then exit with status 0. After an error, the agent keeps
+    /// running.
+    Leave(oneshot::Sender<Result<(), LeaveError>>),
     /// Reload the configuration. The response contains the error, if any.
     Reload(oneshot::Sender<Result<Reloaded, String>>),
 }
@@ -31,6 +32,17 @@ pub enum ReloadError {
     Invalid(String),
 }
 
+/// Reason why the agent has not left.
+#[derive(Debug, thiserror::Error)]
+pub enum LeaveError {
+    /// A signal or a failure has stopped the agent first.
+    #[error("the agent has stopped before it had left")]
+    Stopped,
+    /// The server could not give up its vote.
+    #[error("this server has not left, and keeps running: {0}")]
+    Refused(server::request::RequestError),
+}
+
 impl ControlHandle {
     /// Creates a handle and its receiver.
     #[must_use]
@@ -40,12 +52,13 @@ impl ControlHandle {
     }
 
     /// Leaves the cluster and waits for completion.
-    pub async fn leave(&self) {
+    ///
+    /// # Errors
+    /// If the agent is still a member.
+    pub async fn leave(&self) -> Result<(), LeaveError> {
         let (done, left) = oneshot::channel();
-        if self.0.send(ControlRequest::Leave(done)).await.is_ok() {
-            // If the agent exits without a response, it has left as well.
-            let _ = left.await;
-        }
+        self.0.send(ControlRequest::Leave(done)).await.map_err(|_| LeaveError::Stopped)?;
+        left.await.map_err(|_| LeaveError::Stopped)?
     }
 
     /// Reloads the configuration.

@@ -44,6 +44,7 @@ impl Inspector {
                 started: now(),
                 gossip_keys: self.lan.key_hashes(),
                 join_error: self.lan.join_error(),
+                cluster_obstacle: self.directory.obstacle(),
                 throttled_per_second: readings.into_iter().map(|it| it.throttled).sum(),
                 ..AgentReport::default()
             };
@@ -117,6 +118,7 @@ impl Inspector {
             file: it.file.display().to_string(),
             seconds_left: it.left.as_secs(),
             expires_soon: it.ends_soon,
+            starts_in_seconds: it.starts_in.as_secs(),
         }));
     }
 }

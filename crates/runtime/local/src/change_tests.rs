@@ -238,7 +238,7 @@ async fn a_stop_withdraws_all_tags() {
     for tokens in [1, 2000] {
         let (local, tagged) = (with_tags(2000, tokens).await, Arc::default());
         let servers = slow_servers(Arc::clone(&tagged));
-        let task = tokio::spawn(sync::run(Arc::clone(&local), servers, Box::new(|| 1)));
+        let task = tokio::spawn(sync::run(Arc::clone(&local), servers, Box::new(|| 1), Default::default()));
         let count = || tagged.lock().values().filter(|it| **it).count();
         while count() < 2000 {
             tokio::time::sleep(Duration::from_secs(1)).await;
@@ -254,7 +254,7 @@ async fn a_stop_does_not_wait_long_without_servers() {
     let local = with_tags(1, 1).await;
     let servers: ServerCall =
         Arc::new(|_| Box::pin(async { Err(RequestError::new(ErrorKind::NoLeader, "no leader")) }));
-    tokio::spawn(sync::run(Arc::clone(&local), servers, Box::new(|| 1)));
+    tokio::spawn(sync::run(Arc::clone(&local), servers, Box::new(|| 1), Default::default()));
     tokio::task::yield_now().await;
     let started = tokio::time::Instant::now();
     local.withdraw_tags().await;

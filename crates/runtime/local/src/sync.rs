@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use backend::retry::Outage;
 use budget::RequestContext;
 use futures::future::BoxFuture;
 use model::Token;
@@ -39,6 +40,7 @@ pub fn run(
     local: Arc<LocalAgent>,
     call: ServerCall,
     cluster_size: ClusterSize,
+    outage: Outage,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let mut changes = local.watch();
@@ -83,6 +85,7 @@ pub fn run(
             }
             tokio::select! {
                 () = tokio::time::sleep(wake.saturating_duration_since(Instant::now())) => {}
+                () = outage.end(), if backoff.failures > 0 => {}
                 changed = changes.changed(), if !unreachable => if changed.is_err() { return },
                 () = local.full_sync_wanted() => next_full = Instant::now(),
                 Ok(()) = tokens.changed() => {

@@ -120,7 +120,12 @@ async fn agent(
         let response = catalog.lock().call(request);
         Box::pin(std::future::ready(response))
     });
-    tokio::spawn(sync::run(Arc::clone(&local), call, Box::new(|| 1)));
+    tokio::spawn(sync::run(
+        Arc::clone(&local),
+        call,
+        Box::new(|| 1),
+        backend::retry::Outage::default(),
+    ));
     tokio::spawn(Arc::clone(&local).run());
     local
 }

@@ -71,6 +71,7 @@ impl RaftNode {
             let is_alive =
                 is_own || known.is_some_and(|server| server.status == MemberStatus::Alive);
             let is_healthy = is_alive
+                && (is_own || self.status_poll.reports.can_serve(&member.id))
                 && contact.is_some_and(|contact| contact <= contact_max)
                 && last.saturating_sub(index) <= config.max_trailing_logs;
             let now =

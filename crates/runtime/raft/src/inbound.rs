@@ -23,6 +23,7 @@ use super::contact::{Confirmation, Contact};
 use super::leadership::{Leadership, Route};
 use super::log_store::LogStore;
 use super::network::{AppendResponse, Network, SnapshotPiece};
+use super::readiness::Progress;
 use super::settings::READ_LEASE;
 use super::snapshot::{IncomingSnapshot, SnapshotStore};
 use super::state_machine::{Snapshot, StateMachine};
@@ -230,13 +231,25 @@ impl Inbound {
     fn status(&self) -> Status {
         self.status_poll.was_asked.store(true, Ordering::Relaxed);
         let state = self.leadership.clone().current();
+        let can_store = !self.log.is_full() && self.log.pending_write() < WRITE_TIME_MAX;
+        // A follower with a bad disk can lose and find its leader before it has tested the route.
+        let is_connected = state.is_connected() && (can_store || state.is_local);
         let link = match self.cluster.get() {
-            Some(cluster) if state.is_connected() => Link::Connected(cluster),
+            Some(cluster) if is_connected => Link::Connected(cluster),
             _ if state.leader.is_some() && state.route == Route::Blocked => Link::ReceiveOnly,
             _ => Link::None,
         };
-        let can_store = !self.log.is_full() && self.log.pending_write() < WRITE_TIME_MAX;
-        Status { link, can_store, last: self.log.last(), ..self.status_poll.status() }
+        let progress = Some(self.progress());
+        Status { link, can_store, last: self.log.last(), progress, ..self.status_poll.status() }
+    }
+
+    fn progress(&self) -> Progress {
+        let applied = self.raft.metrics().borrow_watched().last_applied;
+        let lacks_state = self.rejoin.is_active()
+            || self.catch_up.is_behind(|| applied.next_index())
+            || self.status_poll.is_replacing_state.load(Ordering::Relaxed);
+        let age_ms = (!lacks_state).then(|| self.contact.state_age(applied).as_millis() as u64);
+        Progress { applied: applied.next_index(), age_ms }
     }
 
     async fn append(&self, payload: Bytes, sender: ClusterId) -> Bytes {

@@ -52,6 +52,7 @@ pub mod node;
 mod placement;
 mod private;
 mod proposals;
+mod readiness;
 pub mod recover;
 pub mod report;
 mod restore;

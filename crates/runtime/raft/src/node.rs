@@ -598,11 +598,12 @@ impl RaftNode {
         self.change(ChangeMembers::AddNodes(BTreeMap::from([self.entry_of(server)]))).await
     }
 
-    /// Promotes a learner to a voter.
+    /// Promotes a learner to a voter, if it has applied its log.
     ///
     /// # Errors
     /// See [`ProposeError`].
     pub async fn promote(&self, id: Uuid) -> Result<(), ProposeError> {
+        self.require_applied(PeerId(id)).await?;
         self.change(ChangeMembers::AddVoterIds(BTreeSet::from([PeerId(id)]))).await
     }
 
@@ -679,43 +680,49 @@ impl RaftNode {
         self.removals.lock()
     }
 
-    /// Transfers leadership to the given voter, or to the one with the most complete log, and waits
+    /// Transfers leadership to the given voter, or to the first that has applied its log, and waits
     /// until it is the leader.
     ///
     /// # Errors
-    /// Returns [`ProposeError::NotLeader`], or an error if there is no other voter or if it did not
+    /// Returns [`ProposeError::NotLeader`], or an error if no such voter can serve or if it did not
     /// take over in time.
     pub async fn transfer_leader(&self, to: Option<Uuid>) -> Result<(), ProposeError> {
         self.transfer_within(to, self.settings.election_time() * TRANSFER_ELECTIONS).await
     }
 
-    /// Repeats the request for a transfer until another server leads or the time is over. A stalled
-    /// server can miss the request, and one that lacks entries rejects it.
-    async fn transfer_within(&self, to: Option<Uuid>, limit: Duration) -> Result<(), ProposeError> {
+    /// Returns the voters that can take over, the best first.
+    async fn successors(&self, to: Option<Uuid>) -> Result<Vec<PeerId>, ProposeError> {
         let metrics = self.metrics();
-        if metrics.state != ServerState::Leader {
-            return Err(ProposeError::NotLeader);
-        }
-        if to == Some(self.settings.id) {
-            return Err(ProposeError::failed("the leader cannot transfer leadership to itself"));
-        }
-        let replication = metrics.replication.unwrap_or_default();
         // During a change of the configuration, only the voters that remain can take over.
         let remaining =
             metrics.membership_config.get_joint_config().last().cloned().unwrap_or_default();
         let others = remaining.into_iter().filter(|id| id.0 != self.settings.id);
         let mut targets: Vec<PeerId> = others.filter(|id| to.is_none_or(|to| to == id.0)).collect();
-        // In an idle cluster, a failed server has all entries too.
-        let heard = metrics.heartbeat.unwrap_or_default();
         let unfit = self.status_poll.unfit.lock().clone();
-        targets.sort_by_key(|id| {
-            let heard = heard.get(id).copied().flatten();
-            let is_fit = !unfit.contains(id)
-                && heard.is_some_and(|at| {
-                    openraft::Instant::elapsed(&*at) < self.settings.election_time()
-                });
-            (is_fit, replication.get(id).copied().flatten(), heard)
-        });
+        let has_fit = targets.iter().any(|id| !unfit.contains(id));
+        let delay = if has_fit { self.settings.election_time() / 2 } else { Duration::ZERO };
+        let delays = targets.iter().map(|id| (*id, delay * u32::from(unfit.contains(id))));
+        let delays = Vec::from_iter(delays);
+        let first = self.first_ready(delays).await;
+        if self.metrics().state != ServerState::Leader {
+            return Err(ProposeError::NotLeader);
+        }
+        let first = first?;
+        targets.retain(|id| *id == first || self.status_poll.reports.can_serve(&id.to_server_id()));
+        targets.sort_by_key(|id| (*id != first, unfit.contains(id)));
+        Ok(targets)
+    }
+
+    /// Repeats the request for a transfer until another server leads or the time is over. A stalled
+    /// server can miss the request, and one that lacks entries rejects it.
+    async fn transfer_within(&self, to: Option<Uuid>, limit: Duration) -> Result<(), ProposeError> {
+        if self.metrics().state != ServerState::Leader {
+            return Err(ProposeError::NotLeader);
+        }
+        if to == Some(self.settings.id) {
+            return Err(ProposeError::failed("the leader cannot transfer leadership to itself"));
+        }
+        let targets = self.successors(to).await?;
         // The target stores the last entries and its vote before this server hears of it. A second
         // target in that time would split the votes, whereas a repetition does no harm.
         // Writes wait during a transfer, so one stall of a fast disk must not extend it.
@@ -724,7 +731,7 @@ impl RaftNode {
         let attempts = 1 + (vote_time.as_millis() / attempt.as_millis()) as usize;
         let give_up = Instant::now() + limit + VOTES_PER_ELECTION * vote_time;
         let mut leadership = self.leadership();
-        for target in targets.iter().rev().flat_map(|it| repeat_n(it, attempts)).cycle() {
+        for target in targets.iter().flat_map(|it| repeat_n(it, attempts)).cycle() {
             let metrics = self.metrics();
             if metrics.state == ServerState::Leader {
                 self.lease.give_up(metrics.current_term);

@@ -90,6 +90,7 @@ impl StateMachine {
             return Err(io::Error::other("the state is in use"));
         };
         let staging = Arc::clone(&self.staging);
+        self.note_replacement(takes_long && state::Command::is_restore(&bytes));
         let apply = move || {
             if takes_long {
                 // The new state cannot reuse the memory that the allocator keeps for other threads.
@@ -103,9 +104,14 @@ impl StateMachine {
             Some(thread) => thread.run(apply).await?,
             None => blocking::run_blocking(apply).await?,
         };
+        self.note_replacement(false);
         self.staging.check()?;
         self.store = Some(store);
         Ok(outcome)
+    }
+
+    fn note_replacement(&self, is_running: bool) {
+        self.status_poll.is_replacing_state.store(is_running, Ordering::Relaxed);
     }
 
     fn store(&mut self) -> io::Result<&mut Store> {
@@ -215,6 +221,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             .take()
             .ok_or_else(|| io::Error::other("another snapshot is already being restored"))?;
         let source = data.clone();
+        self.note_replacement(true);
         let started = Instant::now();
         let restored = blocking::run_blocking(move || {
             let result =
@@ -223,6 +230,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             (store, result.map(free))
         });
         let (store, result) = restored.await?;
+        self.note_replacement(false);
         self.store = Some(store);
         result?;
         metrics::restored(started);

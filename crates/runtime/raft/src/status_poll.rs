@@ -212,7 +212,9 @@ impl RaftNode {
             .call(target, Method::Status as u8, Bytes::new(), STATUS_POLL_TIMEOUT)
             .await
             .ok()?;
-        message::decode::<Result<Status, IgnoredAny>>(&response).ok()?.ok()
+        let status = message::decode::<Result<Status, IgnoredAny>>(&response).ok()?.ok()?;
+        self.status_poll.reports.record(server, status.progress);
+        Some(status)
     }
 
     async fn poll_while_leading(&self) {
@@ -222,6 +224,7 @@ impl RaftNode {
                 biased;
                 _ = leadership.wait_for(|state| !state.is_local) => {}
                 () = self.poll_regularly() => {}
+                () = self.follow_progress() => {}
             }
             *self.status_poll.comparison.lock() = Comparison::default();
         }

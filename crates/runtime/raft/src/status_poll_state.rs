@@ -15,6 +15,7 @@ use tokio::sync::Notify;
 
 use crate::blocking::run_blocking;
 use crate::cluster_id::ClusterId;
+use crate::readiness::{Progress, Reports};
 use crate::types::{LogId, PeerId, Vote};
 
 /// Response of a server to a status poll.
@@ -33,6 +34,8 @@ pub(crate) struct Status {
     pub last: Option<LogId>,
     /// Its offer to lead, if it could.
     pub reach: Option<Reach>,
+    /// Position of its state.
+    pub progress: Option<Progress>,
 }
 
 /// Result of the last status poll by a voter that keeps up with its leader.
@@ -91,6 +94,9 @@ pub(crate) struct PeerStatusPoll {
     pub lets_others_lead: AtomicBool,
     /// True if another server has asked this one since its own last status poll.
     pub was_asked: AtomicBool,
+    /// True while this server installs a snapshot or finishes a restore.
+    pub is_replacing_state: AtomicBool,
+    pub reports: Reports,
 }
 
 impl PeerStatusPoll {
@@ -107,6 +113,8 @@ impl PeerStatusPoll {
             stuck: Mutex::default(),
             lets_others_lead: AtomicBool::new(false),
             was_asked: AtomicBool::new(false),
+            is_replacing_state: AtomicBool::new(false),
+            reports: Reports::default(),
         })
     }
 
@@ -125,6 +133,7 @@ impl PeerStatusPoll {
             can_store: false,
             last: None,
             reach: *self.reach.lock(),
+            progress: None,
         }
     }
 

@@ -268,6 +268,18 @@ impl Connection {
         dial: Dial,
         admission: &AdmissionController,
     ) -> Result<Self, CallError> {
+        Self::open_observed(source, address, hello, dial, admission, &|_| ()).await
+    }
+
+    /// Like [`Self::open`], and passes the reason for a failed handshake to `observer`.
+    pub(crate) async fn open_observed(
+        source: Option<IpAddr>,
+        address: SocketAddr,
+        hello: HandshakeRequest,
+        dial: Dial,
+        admission: &AdmissionController,
+        observer: &(dyn Fn(&Refusal) + Sync),
+    ) -> Result<Self, CallError> {
         let not_sent = |cause: String| {
             CallError::NotSent(format!("cannot reach the server at {address}: {cause}"))
         };
@@ -278,7 +290,8 @@ impl Connection {
         };
         tune(&stream).map_err(|error| not_sent(error.to_string()))?;
         let handshake = async {
-            let mut wire = dial.wrap(stream).await.map_err(|refusal| refusal.to_string())?;
+            let mut wire =
+                dial.wrap(stream).await.inspect_err(observer).map_err(|it| it.to_string())?;
             let mut response = [0; HANDSHAKE_RESPONSE_BYTES];
             let exchange = async {
                 wire.writer.write_all(&hello.encode()).await?;
@@ -287,7 +300,11 @@ impl Connection {
             };
             // With TLS 1.3, the server's rejection of our certificate arrives in place of the
             // response.
-            exchange.await.map_err(|error: std::io::Error| reason(&error))?;
+            exchange.await.map_err(|error: std::io::Error| {
+                let cause = reason(&error);
+                observer(&error.into());
+                cause
+            })?;
             Ok::<_, String>((wire, response))
         };
         // Boxed because the handshake state is large and connections are opened deep inside other

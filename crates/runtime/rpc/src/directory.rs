@@ -52,6 +52,8 @@ struct Table {
     pruned: BTreeSet<ServerId>,
     /// Servers of other Raft clusters than the one that this client agent uses.
     foreign: BTreeSet<ServerId>,
+    /// Reason why this client agent uses none of the running servers.
+    obstacle: Option<String>,
 }
 
 impl Table {
@@ -207,6 +209,20 @@ impl Directory {
             self.pool.close_address(server.address, "the server belongs to another cluster");
         }
         self.changed.send_modify(|version| *version += 1);
+    }
+
+    /// Sets the reason why this client agent uses none of the running servers. Returns whether the
+    /// reason has changed.
+    #[must_use]
+    pub fn set_obstacle(&self, reason: Option<&str>) -> bool {
+        let reason = reason.map(str::to_owned);
+        self.with_table(|table| std::mem::replace(&mut table.obstacle, reason.clone()) != reason)
+    }
+
+    /// Returns that reason, with the ways to end it.
+    #[must_use]
+    pub fn obstacle(&self) -> Option<String> {
+        self.with_table(|table| table.obstacle.clone())
     }
 
     /// Returns the members of the Raft configuration that gossip has known, and knows no longer.

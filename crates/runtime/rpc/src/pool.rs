@@ -264,7 +264,16 @@ impl ConnectionPool {
         if let Some(connect) = self.connector {
             return Ok(Connection::to_server(connect(target)?, address, hello, &self.admission));
         }
-        Connection::open(self.origin.address, address, hello, dial, &self.admission).await
+        let observer = |refusal: &crate::tls::Refusal| self.tls.note_failure(refusal);
+        Connection::open_observed(
+            self.origin.address,
+            address,
+            hello,
+            dial,
+            &self.admission,
+            &observer,
+        )
+        .await
     }
 
     /// Returns the last connection to a target, without opening one.

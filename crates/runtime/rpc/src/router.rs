@@ -102,7 +102,7 @@ impl Router {
         loop {
             let Some(server) = self.selection.choose(&failed) else {
                 if failed.is_empty() {
-                    return Err(not_sent(NO_SERVERS));
+                    return Err(self.no_servers());
                 }
                 failed.clear();
                 back_off(&mut rounds, hold.end()).await;
@@ -170,13 +170,22 @@ impl Router {
             let may_try_again = error.is_not_done() || may_repeat;
             if !may_try_again || Instant::now() >= give_up {
                 let mut failure = to_request_error(&error);
-                if matches!(error, CallError::Refused) {
+                if let Some(obstacle) = self.directory.obstacle() {
+                    failure.message = format!("{}; {obstacle}", failure.message);
+                } else if matches!(error, CallError::Refused) {
                     failure.message =
                         format!("{} (server {:?})", failure.message, server.name.as_str());
                 }
                 return Err(failure);
             }
             failed.push(server.id);
+        }
+    }
+
+    fn no_servers(&self) -> RequestError {
+        match self.directory.obstacle() {
+            Some(obstacle) => not_sent(format!("{NO_SERVERS}: {obstacle}")),
+            None => not_sent(NO_SERVERS),
         }
     }
 
@@ -222,7 +231,7 @@ impl Router {
         mut call: C,
     ) -> Result<C::Response, RequestError> {
         let way = (&self.pool, &self.directory);
-        let selected = self.selection.choose(&[]).ok_or_else(|| not_sent(NO_SERVERS))?;
+        let selected = self.selection.choose(&[]).ok_or_else(|| self.no_servers())?;
         if call.elsewhere().is_some() || selected.id == server {
             return call_server(way, &selected.id, &call).await;
         }
@@ -268,6 +277,10 @@ impl RequestHandler for Router {
 
     fn push(&self, server: ServerId, push: Push) -> Pending<'_, ()> {
         Box::pin(self.move_chunk(server, push))
+    }
+
+    fn lacks_leader(&self) -> bool {
+        self.selection.lacks_leader()
     }
 
     fn caller(&self, _: &Token) -> Option<Caller> {

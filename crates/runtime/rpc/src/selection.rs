@@ -209,6 +209,16 @@ impl Selection {
         is_down || self.candidates().is_empty()
     }
 
+    /// Returns whether the last check reached no leader. It then requests another check, because
+    /// the caller sends no request that could notice the end of the outage.
+    pub fn lacks_leader(self: &Arc<Self>) -> bool {
+        let lacks_leader = self.is_down() || self.with_state(|state| state.lacks_leader);
+        if lacks_leader && let Some(server) = self.choose(&[]) {
+            self.doubt(&server.id);
+        }
+        lacks_leader
+    }
+
     /// Waits until no server can answer a stale read.
     pub async fn down(&self) {
         if !self.is_down() {

@@ -47,16 +47,26 @@ pub async fn send_updates(
     member_count: impl Fn() -> usize,
     coordinate: impl Fn() -> Coordinate,
 ) {
+    let (outage, mut has_failed) = (backend.outage(), false);
     loop {
         let wait = interval(member_count());
         // Add jitter, so that agents started at the same time do not send at the same time.
-        let spread = wait.mul_f64(rand::rng().random());
-        tokio::time::sleep(wait + spread).await;
+        let jitter: f64 = rand::rng().random();
+        let is_back = tokio::select! {
+            () = tokio::time::sleep(wait + wait.mul_f64(jitter)) => false,
+            () = outage.end(), if has_failed => true,
+        };
+        if is_back {
+            tokio::time::sleep(Duration::from_secs_f64(jitter * member_count() as f64 / RATE))
+                .await;
+        }
         let coordinate =
             NodeCoordinate { node: node.clone(), segment: String::new(), coord: coordinate() };
         let action = Action::Write(Write::Coordinate(coordinate));
         let request = Request { datacenter: String::new(), token: tokens.agent(), action };
-        if let Err(error) = backend.call(request).await {
+        let result = backend.call(request).await;
+        has_failed = result.is_err();
+        if let Err(error) = result {
             if error.kind == server::request::ErrorKind::Denied {
                 tracing::warn!(target: "agent::coordinates", %error, "Coordinate update blocked by ACLs; set acl.tokens.agent");
             } else {

@@ -1,4 +1,4 @@
-//! Joining: resolution of the configured addresses, and the retry loop.
+//! Joining: resolution of the configured addresses, and the retry loops.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -8,8 +8,9 @@ use config::Provider;
 use futures::FutureExt as _;
 use rand::seq::SliceRandom as _;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
-use crate::Pool;
+use crate::{JoinCondition, Pool};
 
 /// Maximum number of addresses per join entry; further ones are ignored.
 const ADDRESSES_PER_ENTRY_MAX: usize = 64;
@@ -19,6 +20,9 @@ const FIRST_WAIT: Duration = Duration::from_millis(100);
 
 /// Time for which one address of an entry is contacted before the others.
 const HEAD_START: Duration = Duration::from_millis(500);
+
+/// Interval at which a member checks whether it must join again.
+const LOSS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Reason why an entry cannot be joined.
 #[derive(Debug, thiserror::Error)]
@@ -129,8 +133,32 @@ pub async fn join_once(
     resolver: &Resolver,
     entries: &[String],
 ) -> (usize, Vec<String>) {
-    let (others, own, failures) = contact(pool, resolver, entries).await;
+    let (others, own, failures) = contact(pool, resolver, entries, None).await;
     (others + own, failures)
+}
+
+/// Like [`join_once`], for `consul join`.
+pub async fn join_on_request(
+    pool: &Pool,
+    resolver: &Resolver,
+    entry: &str,
+) -> (usize, Vec<String>) {
+    let mut addresses = match resolver.resolve(entry).await {
+        Ok(addresses) => addresses,
+        Err(error) => return (0, vec![error.to_string()]),
+    };
+    let own = pool.local().addr;
+    let itself = addresses.extract_if(.., |it| *it == own).count();
+    let (joined, errors) = join_addresses(pool, addresses.clone(), None).await;
+    if joined > 0 {
+        addresses.retain(|address| errors.iter().all(|(failed, _)| failed != address));
+        pool.0.requested.send_replace(addresses);
+    }
+    (itself + joined, errors.into_iter().map(describe).collect())
+}
+
+fn describe((address, cause): (SocketAddr, String)) -> String {
+    format!("Failed to join {address}: {cause}")
 }
 
 /// Like [`join_once`], but counts this agent's own addresses separately.
@@ -138,6 +166,7 @@ async fn contact(
     pool: &Pool,
     resolver: &Resolver,
     entries: &[String],
+    condition: Option<&JoinCondition>,
 ) -> (usize, usize, Vec<String>) {
     let mut contacted = 0;
     let mut itself = 0;
@@ -155,13 +184,9 @@ async fn contact(
                     contacted += others.len();
                     continue;
                 }
-                let (joined, errors) = join_addresses(pool, others).await;
+                let (joined, errors) = join_addresses(pool, others, condition).await;
                 contacted += joined;
-                failures.extend(
-                    errors
-                        .into_iter()
-                        .map(|(address, cause)| format!("Failed to join {address}: {cause}")),
-                );
+                failures.extend(errors.into_iter().map(describe));
             }
             Err(error) => failures.push(error.to_string()),
         }
@@ -174,15 +199,16 @@ async fn contact(
 async fn join_addresses(
     pool: &Pool,
     mut addresses: Vec<SocketAddr>,
+    condition: Option<&JoinCondition>,
 ) -> (usize, Vec<(SocketAddr, String)>) {
     addresses.shuffle(&mut rand::rng());
     let (first, others) = addresses.split_at(addresses.len().min(1));
-    let first = pool.join(first).shared();
+    let first = pool.join_if(first, condition).shared();
     let early = tokio::time::timeout(HEAD_START, first.clone()).await;
     if matches!(early, Ok((1, _))) && is_in_large_pool(pool, others) {
         return (addresses.len(), Vec::new());
     }
-    let (first, others) = tokio::join!(first, pool.join(others));
+    let (first, others) = tokio::join!(first, pool.join_if(others, condition));
     (first.0 + others.0, [first.1, others.1].concat())
 }
 
@@ -208,6 +234,8 @@ pub struct RetryJoin {
     /// Accept any other member if the entries only lead to this agent itself. This is not enough
     /// while an entry is unreachable: otherwise two separate groups could never find each other.
     pub any_member: bool,
+    /// Condition for the pools at the entries.
+    pub condition: Option<JoinCondition>,
 }
 
 impl RetryJoin {
@@ -244,7 +272,8 @@ pub async fn retry_join(
     let mut has_reached = false;
     loop {
         tries += 1;
-        let (contacted, itself, failures) = contact(pool, resolver, &settings.entries).await;
+        let (contacted, itself, failures) =
+            contact(pool, resolver, &settings.entries, settings.condition.as_ref()).await;
         if contacted + itself > 0 {
             has_reached = true;
             reached.notify_one();
@@ -277,6 +306,58 @@ pub async fn retry_join(
         tokio::time::sleep(delay).await;
         waited += delay;
     }
+}
+
+/// Uses the entries again whenever `is_lost` returns true, until it returns false. `intervals_max`
+/// does not apply, because an agent that has run must outlast an outage. Never returns.
+pub async fn rejoin(
+    pool: &Pool,
+    resolver: &Resolver,
+    settings: &RetryJoin,
+    is_lost: impl Fn() -> bool,
+) {
+    let mut backoff =
+        Backoff::new(FIRST_WAIT, settings.interval.max(FIRST_WAIT)).with_jitter(0.8..1.2);
+    let mut due = Instant::now();
+    loop {
+        if pool.local().status != gossip::Status::Alive || !is_lost() {
+            backoff.failures = 0;
+            due = Instant::now();
+            *pool.0.join_error.lock() = None;
+        } else if Instant::now() >= due {
+            let failures = join_strangers(pool, resolver, settings).await.join("; ");
+            let error = (!failures.is_empty()).then_some(failures);
+            let before = std::mem::replace(&mut *pool.0.join_error.lock(), error.clone());
+            if let Some(error) = error.filter(|it| before.as_ref() != Some(it)) {
+                tracing::warn!(target: "agent::join", error, "Cannot find the servers again, will retry");
+            }
+            due = Instant::now() + backoff.advance();
+        }
+        tokio::time::sleep(LOSS_CHECK_INTERVAL).await;
+    }
+}
+
+/// Joins the addresses of the entries that are no live members, and returns the errors. Gossip
+/// already has the knowledge of the others.
+async fn join_strangers(pool: &Pool, resolver: &Resolver, settings: &RetryJoin) -> Vec<String> {
+    let (mut addresses, mut failures) = (Vec::new(), Vec::new());
+    for entry in &settings.entries {
+        match resolver.resolve(entry).await {
+            Ok(found) => addresses.extend(found),
+            Err(error) => failures.push(error.to_string()),
+        }
+    }
+    let members = pool.members();
+    addresses.retain(|address| {
+        !members.iter().any(|it| it.addr == *address && it.status == gossip::Status::Alive)
+    });
+    let (joined, errors) = join_addresses(pool, addresses, settings.condition.as_ref()).await;
+    if joined > 0 {
+        tracing::info!(target: "agent::join", joined, "Joined again");
+    }
+    failures.extend(errors.into_iter().map(describe));
+    failures.sort();
+    failures
 }
 
 /// Joins every address of an entry, so that this agent knows all members that are known there.
@@ -319,6 +400,7 @@ mod tests {
             interval: Duration::from_secs(seconds),
             intervals_max,
             any_member: true,
+            condition: None,
         };
         assert!(!settings(10, 3).is_exhausted(9, Duration::from_secs(29)));
         assert!(settings(10, 3).is_exhausted(10, Duration::from_secs(30)));

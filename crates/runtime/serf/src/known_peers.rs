@@ -122,7 +122,9 @@ async fn join_round(shared: &PoolState, known: &[SocketAddr]) -> bool {
     let mut missing: HashSet<SocketAddr> = known.iter().copied().collect();
     let total = missing.len();
     for batch in known.chunks(if is_large { 1 } else { BATCH }) {
-        attempts.extend(batch.iter().filter(|it| missing.contains(*it)).map(|it| shared.join(*it)));
+        attempts.extend(
+            batch.iter().filter(|it| missing.contains(*it)).map(|it| shared.join(*it, None)),
+        );
         while let Ok(Some(result)) = tokio::time::timeout(delay, attempts.next()).await {
             if matches!(result, Ok(Ok(()))) {
                 has_joined = true;

@@ -21,7 +21,7 @@ mod streams;
 pub mod sync_report;
 pub mod user_event;
 
-pub use ::gossip::{Admission, QueryRequest, QueryResponses};
+pub use ::gossip::{Admission, JoinCondition, QueryRequest, QueryResponses};
 pub use ::gossip::{Coordinate, Member, PoolEvent, Status, Timing, UserEvent};
 pub use changes::{MemberChanges, differences};
 
@@ -36,7 +36,7 @@ use ::gossip::{CommandError, CoreConfig, Encryption, GossipCore, KeyError, Keyri
 use futures::future::BoxFuture;
 use rand::RngExt as _;
 use tokio::net::{TcpListener, UdpSocket};
-use tokio::sync::{broadcast, oneshot};
+use tokio::sync::{broadcast, oneshot, watch};
 use tokio::task::JoinHandle;
 
 use shared::PoolState;
@@ -126,8 +126,10 @@ pub struct Pool(Arc<PoolTasks>);
 struct PoolTasks {
     shared: Arc<PoolState>,
     task: tokio::sync::Mutex<Option<JoinHandle<()>>>,
-    /// Error of the last attempt of [`join::retry_join`].
+    /// Error of the last attempt of [`join::retry_join`] or [`join::rejoin`].
     join_error: parking_lot::Mutex<Option<String>>,
+    /// Addresses of the last join that an operator has requested.
+    requested: watch::Sender<Vec<SocketAddr>>,
 }
 
 impl Drop for PoolTasks {
@@ -187,7 +189,12 @@ impl Pool {
                 config.rejoins_after_leave,
             ));
             let task = tokio::sync::Mutex::new(Some(task));
-            let pool = Pool(Arc::new(PoolTasks { shared, task, join_error: None.into() }));
+            let pool = Pool(Arc::new(PoolTasks {
+                shared,
+                task,
+                join_error: None.into(),
+                requested: watch::Sender::default(),
+            }));
             let known: Vec<_> = known.into_iter().filter(|addr| *addr != advertise).collect();
             if !known.is_empty() {
                 tokio::spawn(known_peers::rejoin(pool.0.shared.clone(), known));
@@ -230,8 +237,19 @@ impl Pool {
     /// Joins through all addresses concurrently. Returns the number of successful joins, and the
     /// errors of the others. One successful join is enough to become a member.
     pub async fn join(&self, addrs: &[SocketAddr]) -> (usize, Vec<(SocketAddr, String)>) {
-        let attempts: Vec<_> =
-            addrs.iter().map(|addr| (*addr, self.0.shared.join(*addr))).collect();
+        self.join_if(addrs, None).await
+    }
+
+    /// Like [`Pool::join`], but stays away from pools that do not meet the condition.
+    async fn join_if(
+        &self,
+        addrs: &[SocketAddr],
+        condition: Option<&JoinCondition>,
+    ) -> (usize, Vec<(SocketAddr, String)>) {
+        let attempts: Vec<_> = addrs
+            .iter()
+            .map(|addr| (*addr, self.0.shared.join(*addr, condition.cloned())))
+            .collect();
         let mut contacted = 0;
         let mut errors = Vec::new();
         for (addr, attempt) in attempts {
@@ -251,6 +269,11 @@ impl Pool {
     /// Returns why [`join::retry_join`] has not joined yet; `None` if it has, or does not run.
     pub fn join_error(&self) -> Option<String> {
         self.0.join_error.lock().clone()
+    }
+
+    /// Returns a receiver for the addresses of each successful [`join::join_on_request`].
+    pub fn requested_joins(&self) -> watch::Receiver<Vec<SocketAddr>> {
+        self.0.requested.subscribe()
     }
 
     /// Starts to exchange the state of all members with a live member.

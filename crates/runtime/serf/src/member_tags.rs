@@ -24,6 +24,15 @@ const ROLE_TAG: &str = "concord_role";
 /// Tag with the ID of a server's Raft cluster. Servers without data lack it.
 pub const CLUSTER_TAG: &str = "concord_cluster";
 
+/// Tag with the identity of a server's data, which a restore carries into another Raft cluster.
+pub const DATA_TAG: &str = "concord_data";
+
+/// Value of [`DATA_TAG`] on a server that keeps its data in memory, and loses it with each restart.
+pub const DATA_IN_MEMORY: &str = "memory";
+
+/// Tag with the start of the ID of a Raft cluster that an operator has joined with client agents.
+pub const JOINED_TAG: &str = "concord_join";
+
 /// Tag of the servers that serve the client agents of Consul.
 const CONSUL_CLIENTS_TAG: &str = "consul_clients";
 
@@ -70,6 +79,12 @@ pub fn lan_tags(config: &Config, node_id: &str) -> BTreeMap<String, String> {
         tags.insert(CONSUL_CLIENTS_TAG.to_owned(), "1".to_owned());
     }
     tags
+}
+
+/// Returns whether a server follows Consul, or has taken over from it.
+#[must_use]
+pub fn is_migrating(member: &Member) -> bool {
+    member.tags.get(ROLE_TAG).is_some()
 }
 
 /// Returns whether a member serves the client agents of Consul.
@@ -173,8 +188,14 @@ pub fn known_servers(
 /// Returns the ID of the Raft cluster that a server announces. `members` is sorted by name.
 #[must_use]
 pub fn cluster_of<'m>(members: &'m [Arc<Member>], server: &KnownServer) -> Option<&'m str> {
+    member_of(members, server)?.tags.get(CLUSTER_TAG)
+}
+
+/// Returns the member of a server. `members` is sorted by name.
+#[must_use]
+pub fn member_of<'m>(members: &'m [Arc<Member>], server: &KnownServer) -> Option<&'m Member> {
     let index = members.binary_search_by(|it| (*it.name).cmp(server.name.as_str())).ok()?;
-    members[index].tags.get(CLUSTER_TAG)
+    Some(&*members[index])
 }
 
 /// Returns an encoded report of a member. The failure of a member supersedes its reports.
@@ -242,7 +263,9 @@ pub fn agent_member(member: &Member) -> AgentMember {
         member.versions.0;
     let mut tags: BTreeMap<_, _> =
         member.tags.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-    tags.remove(CLUSTER_TAG);
+    for name in [CLUSTER_TAG, DATA_TAG, JOINED_TAG] {
+        tags.remove(name);
+    }
     tags.remove(sync::TAG);
     tags.remove(reload::TAG);
     if let Some(role) = tags.remove(ROLE_TAG) {

@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use gossip::{
-    CommandError, GossipCore, KeyChange, Member, Output, PoolEvent, QueryId, QueryRequest,
-    QueryResponses, StreamId, Time, WireError,
+    CommandError, GossipCore, JoinCondition, KeyChange, Member, Output, PoolEvent, QueryId,
+    QueryRequest, QueryResponses, StreamId, Time, WireError,
 };
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, broadcast, oneshot};
@@ -152,10 +152,14 @@ impl PoolState {
         }
     }
 
-    pub(super) fn join(&self, addr: SocketAddr) -> oneshot::Receiver<Result<(), String>> {
+    pub(super) fn join(
+        &self,
+        addr: SocketAddr,
+        condition: Option<JoinCondition>,
+    ) -> oneshot::Receiver<Result<(), String>> {
         let (done, wait) = oneshot::channel();
         self.write(|inner, now| {
-            let stream = inner.core.join(now, addr);
+            let stream = inner.core.join_if(now, addr, condition);
             inner.joins.insert(stream, done);
         });
         wait

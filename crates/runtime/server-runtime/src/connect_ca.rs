@@ -2,8 +2,9 @@
 //! Vault.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
+use budget::Backoff;
 use connect_ca::{CaSettings, DISABLED};
 use model::{CaProvider, Json, MeshCa};
 use parking_lot::Mutex;
@@ -25,6 +26,33 @@ pub(super) struct ConnectCa {
     pub(super) vault: VaultConnector,
     /// Held while the mounts in Vault and the state are changed together.
     pub(super) changing: tokio::sync::Mutex<()>,
+}
+
+/// Backoff between replacements of an intermediate certificate that is not valid yet.
+const EARLY_RETRY: Backoff = Backoff::new(Duration::from_mins(1), Duration::from_mins(15));
+
+/// Time by which the leader judges an intermediate certificate. If the clock of the leader is the
+/// wrong one, each new certificate seems to be from the future too, and each costs a new key.
+#[derive(Default)]
+pub(super) struct IntermediateClock {
+    attempts: u32,
+    retry_at: Option<Instant>,
+}
+
+impl IntermediateClock {
+    /// Returns the current time, or the start of the certificate during the backoff.
+    pub(super) fn time_for(&mut self, certificate: &str) -> SystemTime {
+        let now = SystemTime::now();
+        if !connect_ca::is_early(certificate, now) {
+            *self = Self::default();
+        } else if self.retry_at.is_some_and(|at| Instant::now() < at) {
+            return connect_ca::valid_from(certificate);
+        } else {
+            self.retry_at = Some(Instant::now() + EARLY_RETRY.delay(self.attempts));
+            self.attempts += 1;
+        }
+        now
+    }
 }
 
 /// Converts an error for the client.
@@ -104,6 +132,21 @@ mod tests {
         let unlimited = CaSettings { requests_per_second: 0.0, ..CaSettings::default() };
         assert_eq!(authority.permit(&unlimited, now), Some(now));
         assert_eq!(authority.permit(&settings, now + Duration::from_secs(60)), later(59_000));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_leader_whose_clock_is_behind_rarely_replaces_the_intermediate() {
+        let mut ca = MeshCa { cluster_id: "1".to_owned(), ..MeshCa::default() };
+        let ahead = SystemTime::now() + Duration::from_hours(2);
+        let (root, _) = connect_ca::own_root(&mut ca, &CaSettings::default(), ahead).unwrap();
+        let (mut clock, mut replacements) = (IntermediateClock::default(), Vec::new());
+        for minute in 0..60 {
+            if connect_ca::is_early(&root.root_cert, clock.time_for(&root.root_cert)) {
+                replacements.push(minute);
+            }
+            tokio::time::advance(Duration::from_mins(1)).await;
+        }
+        assert_eq!(replacements, [0, 1, 3, 7, 15, 30, 45]);
     }
 
     #[test]

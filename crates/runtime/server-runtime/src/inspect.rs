@@ -150,6 +150,8 @@ impl Server {
         let view = raft.reader().view();
         let silent = self.silent_nodes.lock().clone();
         let acl = self.guard.settings();
+        let ca = view.mesh_ca();
+        let intermediates = ca.iter().flat_map(|it| [&it.intermediate_cert, &it.vault_cert]);
         ServerReport {
             leader: leader.and_then(|(id, _)| members.iter().find(|it| it.id == id)).map(name),
             voters: members.iter().filter(|it| it.is_voter).map(name).collect(),
@@ -186,6 +188,13 @@ impl Server {
                 .migration()
                 .is_some_and(|it| it.phase == model::MigrationPhase::Switched),
             invalid_rows: self.invalid_rows(&view, token),
+            root_starts_in_seconds: ca
+                .and_then(|it| it.active_root())
+                .map_or(0, |it| starts_in(&it.root_cert)),
+            intermediate_starts_in_seconds: intermediates
+                .map(|it| starts_in(it))
+                .max()
+                .unwrap_or(0),
             silent_nodes: SilentNodes::new(
                 silent.iter().map(|it| (&*it.node, &*it.address)),
                 silent.iter().any(|it| view.check(&it.node, SILENCE_CHECK_ID).is_none()),
@@ -234,6 +243,13 @@ impl Server {
             _ => {}
         }
     }
+}
+
+/// Returns the seconds until the certificate of an authority from the future becomes valid.
+fn starts_in(certificate: &str) -> u64 {
+    let now = std::time::SystemTime::now();
+    let time = connect_ca::valid_from(certificate).duration_since(now).unwrap_or_default();
+    if connect_ca::is_early(certificate, now) { time.as_secs() } else { 0 }
 }
 
 /// Returns whether a write comes from anti-entropy or the coordinate updates of an agent.

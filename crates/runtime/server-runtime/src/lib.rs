@@ -19,6 +19,7 @@ mod gossip;
 mod history_reads;
 mod inspect;
 pub mod leader;
+pub mod leave;
 pub mod login;
 mod lost_permission;
 pub mod membership;

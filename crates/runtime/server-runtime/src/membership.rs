@@ -16,7 +16,7 @@ use rpc::frame::ConnectionKind;
 use rpc::message::{self, Method};
 use rpc::pool::{ConnectionPool, Target};
 use serf::member_tags::{cluster_of, known_servers};
-use server::request::{Action, Cluster, Request, RequestError};
+use server::request::RequestError;
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
@@ -32,9 +32,6 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Time after which a removed server that is still present in gossip is added again, because it did
 /// not intend to leave.
 const REJOIN_AFTER: Duration = Duration::from_secs(30);
-
-/// Timeout for leaving gracefully.
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Time without a leader after which the log says why. Ordinary elections are shorter.
 const FIRST_REPORT_AFTER: Duration = Duration::from_secs(5);
@@ -459,28 +456,6 @@ fn is_leaving(
 }
 
 impl Server {
-    /// Leaves the cluster permanently: transfers leadership and has this server removed from the
-    /// configuration. The last voter stays in the configuration, so that it can return.
-    ///
-    /// # Errors
-    /// Returns an error if no leader could be reached within five seconds. The other servers then
-    /// remove this server on their own.
-    pub async fn leave(&self) -> Result<(), RequestError> {
-        let id = self.raft().id();
-        let members = self.raft().members();
-        let is_member = members.iter().any(|member| member.id == id);
-        if !is_member || members.iter().filter(|member| member.is_voter).count() < 2 {
-            return Ok(());
-        }
-        self.raft().handover().await;
-        let action = Action::Cluster(Cluster::RemovePeer { id, address: String::new() });
-        let request = Request { datacenter: String::new(), token: model::Token::default(), action };
-        match timeout(LEAVE_TIMEOUT, self.call_trusted(request)).await {
-            Ok(response) => response.map(drop),
-            Err(_) => Err(RequestError::no_leader()),
-        }
-    }
-
     /// Notes that this server has reached all its join addresses. Until all servers have, those
     /// without `-bootstrap-expect` do not count for a new cluster.
     pub fn note_joined_all(&self) {

@@ -47,6 +47,10 @@ impl RequestHandler for Server {
         Box::pin(self.push(push))
     }
 
+    fn lacks_leader(&self) -> bool {
+        !self.raft.has_leader()
+    }
+
     fn caller(&self, token: &Token) -> Option<Caller> {
         // The copy of a token from the primary datacenter is only refreshed by a request.
         self.caller(token).ok().filter(|_| !self.is_remote_token(token))

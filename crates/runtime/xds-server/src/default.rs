@@ -51,23 +51,22 @@ async fn follow(backend: Backend, own: Option<bool>, allows: watch::Sender<Optio
     let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX).with_jitter(0.75..1.0);
     loop {
         let read = operation::caller_permissions().with(options.clone());
-        let delay = match backend.send("", Token::default(), read).await {
+        match backend.send("", Token::default(), read).await {
             Ok((meta, _)) => {
                 (options.min_index, options.permissions) = (meta.index, meta.permissions);
                 backoff.failures = 0;
                 // Servers of an earlier version leave the decision to the agent.
                 let found = meta.defaults.map_or(own != Some(false), |it| it.allows_calls(own));
                 allows.send_if_modified(|known| known.replace(found) != Some(found));
-                RETRY_FIRST
+                sleep(RETRY_FIRST).await;
             }
             Err(error) => {
                 if backoff.failures == 0 {
                     tracing::warn!(target: "agent::xds", %error, "cannot read the default for intentions, will retry");
                 }
                 options.min_index = 0;
-                retry::delay_after(&error, &mut backoff)
+                backend.outage().pause(backoff.advance()).await;
             }
-        };
-        sleep(delay).await;
+        }
     }
 }

@@ -340,7 +340,7 @@ impl InputQuery {
                     }
                     // The servers can return with other data at the same index.
                     last.index = 0;
-                    sleep(retry::delay_after(&error, &mut backoff)).await;
+                    self.shared.backend.outage().pause(backoff.advance()).await;
                 }
             }
         }

@@ -52,7 +52,8 @@ const TOPICS: &[(&str, &str, &str)] = &[
         "Joining and gossip",
         "encrypt disable_keyring gossip_ leave_ reconnect_ rejoin_ retry_ skip_leave start_join",
         "An agent needs the address of one member in `retry_join`, and learns all others by gossip. The LAN pool has the agents of one datacenter,\n\
-      and the WAN pool the servers of all datacenters. Longer intervals cause fewer false alarms on a slow network, but detect failures later.",
+      and the WAN pool the servers of all datacenters. Longer intervals cause fewer false alarms on a slow network, but detect failures later.\n\
+      An agent uses these addresses again when it has [lost its servers](../operations/recovery.md#client-agents-without-servers).",
     ),
     (
         "Servers",

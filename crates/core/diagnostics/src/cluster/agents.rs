@@ -99,6 +99,10 @@ pub(super) fn certificates(evidence: &Evidence) -> Vec<Finding> {
         for certificate in &report.certificates {
             let (status, state) = match certificate.seconds_left {
                 0 => (Critical, "has expired".to_owned()),
+                _ if certificate.starts_in_seconds > 0 => {
+                    let time = duration(certificate.starts_in_seconds);
+                    (Critical, format!("only becomes valid in {time}, on the clock of that agent"))
+                }
                 left if certificate.expires_soon => {
                     (Warning, format!("expires in {}", duration(left)))
                 }
@@ -109,6 +113,7 @@ pub(super) fn certificates(evidence: &Evidence) -> Vec<Finding> {
             findings.push(Finding::new(status, &report.node, cause, remedy));
         }
     }
+    findings.extend(early_authorities(evidence));
     let all = evidence.reports.iter().flat_map(|it| &it.certificates);
     findings.push(match all.map(|it| it.seconds_left).min() {
         Some(left) => Finding::passing(format!(
@@ -118,6 +123,26 @@ pub(super) fn certificates(evidence: &Evidence) -> Vec<Finding> {
         None => Finding::passing("No certificate files are configured."),
     });
     findings
+}
+
+/// Reports the certificates of the mesh's authority that are valid on no server's clock. If only
+/// some servers disagree, their clocks are the finding.
+fn early_authorities(evidence: &Evidence) -> impl Iterator<Item = Finding> {
+    let root = servers::reports(evidence).map(|(_, it)| it.root_starts_in_seconds).min();
+    let intermediate =
+        servers::reports(evidence).map(|(_, it)| it.intermediate_starts_in_seconds).min();
+    let of_root = "Correct the clocks. The leader of the primary datacenter then replaces a root that \
+                   it has generated. Replace a RootCert or a root in Vault with `consul connect ca \
+                   set-config`.";
+    let of_intermediate = "Correct the clocks of the servers, of the primary datacenter and of \
+                           Vault. The leader then replaces it within 15 minutes.";
+    let all = [("root", root, of_root), ("intermediate", intermediate, of_intermediate)];
+    all.into_iter().filter_map(|(kind, seconds, remedy)| {
+        let time = duration(seconds.filter(|it| *it > 0)?);
+        let cause =
+            format!("The {kind} certificate of the service mesh only becomes valid in {time}.");
+        Some(Finding::new(Critical, "", cause, remedy))
+    })
 }
 
 pub(super) fn clocks(evidence: &Evidence) -> Vec<Finding> {

@@ -54,6 +54,9 @@ fn responds(evidence: &Evidence, name: &str) -> bool {
 }
 
 pub(super) fn quorum(evidence: &Evidence) -> Vec<Finding> {
+    if let Some(finding) = waiting_client(evidence) {
+        return vec![finding];
+    }
     let mut findings = vec![match authority(evidence) {
         Some(server) => {
             lost_majority(evidence, server).unwrap_or_else(|| leadership(evidence, server))
@@ -83,6 +86,14 @@ pub(super) fn quorum(evidence: &Evidence) -> Vec<Finding> {
         });
     }
     findings
+}
+
+/// Reports a client agent that refuses the running servers. Their health is of no use to it.
+fn waiting_client(evidence: &Evidence) -> Option<Finding> {
+    let (agent, obstacle) =
+        evidence.reports.iter().find_map(|it| Some((&it.node, it.cluster_obstacle.as_ref()?)))?;
+    let remedy = "See \"Client agents without servers\" in docs/operations/recovery.md.";
+    Some(Finding::new(Critical, agent, format!("{agent} uses no server: {obstacle}."), remedy))
 }
 
 fn without_servers(evidence: &Evidence) -> Finding {

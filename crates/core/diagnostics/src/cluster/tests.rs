@@ -73,6 +73,18 @@ fn one_fault_gives_one_finding_with_a_remedy() {
         ("0.9 on c", |it| it.reports[2].version = "0.9".into()),
         ("1f on b; no key on a, c", |it| it.reports[1].gossip_keys = vec!["1f".into()]),
         ("on b has expired", |it| it.reports[1].certificates = vec![Certificate::default()]),
+        ("on b only becomes valid in 2h", |it| {
+            let (seconds_left, starts_in_seconds) = (9999, 7200);
+            it.reports[1].certificates =
+                vec![Certificate { seconds_left, starts_in_seconds, ..Certificate::default() }];
+        }),
+        ("root certificate of the service mesh only becomes valid", |it| {
+            (0..3).for_each(|index| server(it, index).root_starts_in_seconds = 7200);
+        }),
+        ("client uses no server: it waits", |it| {
+            let (node, cluster_obstacle) = ("client".into(), Some("it waits".into()));
+            it.reports.push(AgentReport { node, cluster_obstacle, ..AgentReport::default() });
+        }),
         ("b refuses 2.00", |it| it.reports[1].throttled_per_second = 2.0),
         ("clock of a is 30s behind", |it| {
             it.reports[1..].iter_mut().for_each(|it| it.clock_offset_ms = 30_000);

@@ -22,6 +22,7 @@ mod snapshot;
 mod streams;
 mod verification;
 
+pub use preflight::JoinCondition;
 pub use problems::{Problem, ProblemKind};
 
 pub use admission::{Admission, is_concord};
@@ -258,6 +259,8 @@ pub struct GossipCore {
     probe: Option<Probe>,
     relays: BTreeMap<u32, Relay>,
     streams: BTreeMap<StreamId, StreamPurpose>,
+    /// Conditions of the joins that wait for their preflight request.
+    join_conditions: BTreeMap<StreamId, JoinCondition>,
     next_stream: u64,
     /// Failures that are being verified, by the sequence number of their pings.
     verifications: BTreeMap<u32, Verification>,
@@ -330,6 +333,7 @@ impl GossipCore {
             probe: None,
             relays: BTreeMap::new(),
             streams: BTreeMap::new(),
+            join_conditions: BTreeMap::new(),
             next_stream: 0,
             verifications: BTreeMap::new(),
             absent_pings: BTreeMap::new(),

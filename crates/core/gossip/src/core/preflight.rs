@@ -5,16 +5,52 @@
 //! original.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use rand::RngExt as _;
 
 use super::admission::Admission;
 use super::pending::StreamPurpose;
 use super::{GossipCore, Output, StreamId};
-use crate::member::PoolEvent;
+use crate::member::{Member, PoolEvent, Status};
 use crate::wire::stream::{Frame, NodeReport, NodeState, PushPull};
 use crate::wire::swim::{Message, Ping};
 use crate::wire::tags::Tags;
+
+type Check = dyn Fn(&[Arc<Member>]) -> Result<(), String> + Send + Sync;
+
+/// Condition for a join. It gets the live members of the other pool, sorted by name, and returns
+/// the reason to stay away. It must not call the core.
+#[derive(Clone)]
+pub struct JoinCondition(pub Arc<Check>);
+
+impl std::fmt::Debug for JoinCondition {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.write_str("JoinCondition")
+    }
+}
+
+impl JoinCondition {
+    pub(super) fn check(&self, state: &PushPull) -> Result<(), String> {
+        let member = |NodeReport { alive, .. }: &NodeReport| {
+            Some(Arc::new(Member {
+                name: alive.node.as_str().into(),
+                addr: alive.addr,
+                tags: Tags::read(&alive.meta).ok()?,
+                status: Status::Alive,
+                versions: alive.versions,
+                incarnation: alive.incarnation,
+            }))
+        };
+        let live = state
+            .nodes
+            .iter()
+            .filter(|it| matches!(it.state, NodeState::Alive | NodeState::Suspect));
+        let mut members = Vec::from_iter(live.filter_map(member));
+        members.sort_by(|a, b| a.name.cmp(&b.name));
+        (self.0)(&members)
+    }
+}
 
 impl GossipCore {
     /// Returns whether a join starts with a preflight request. It doubles the traffic of a join, so

@@ -3,7 +3,10 @@
 
 use super::peer::Swim;
 use super::pending::StreamPurpose;
-use super::{GossipCore, LazyFrame, Lifecycle, OpenedFrame, Output, ProblemKind, StreamId, Timer};
+use super::{
+    GossipCore, JoinCondition, LazyFrame, Lifecycle, OpenedFrame, Output, ProblemKind, StreamId,
+    Timer,
+};
 use crate::limits::{BULK_MEMBERS, QUIET_JOIN_MEMBERS, STREAMS_MAX};
 use crate::member::Status;
 use crate::time::Time;
@@ -15,12 +18,24 @@ use std::net::SocketAddr;
 impl GossipCore {
     /// Starts to join through the node at `to`. [`Output::Joined`] returns the result.
     pub fn join(&mut self, now: Time, to: SocketAddr) -> StreamId {
+        self.join_if(now, to, None)
+    }
+
+    /// Like [`GossipCore::join`], but the other pool never hears of this node unless it meets the
+    /// condition.
+    pub fn join_if(
+        &mut self,
+        now: Time,
+        to: SocketAddr,
+        condition: Option<JoinCondition>,
+    ) -> StreamId {
         self.now = now;
         let stream = self.new_stream();
         if self.streams.len() >= STREAMS_MAX {
             let result = Err("too many streams are open; try again".to_owned());
             self.out.push(Output::Joined { stream, result });
-        } else if self.needs_preflight() {
+        } else if condition.is_some() || self.needs_preflight() {
+            self.join_conditions.extend(condition.map(|it| (stream, it)));
             self.preflight(stream, to);
         } else {
             self.announce_to(stream, to);
@@ -95,6 +110,7 @@ impl GossipCore {
     ) {
         self.now = now;
         let Some(purpose) = self.streams.remove(&stream) else { return };
+        let condition = self.join_conditions.remove(&stream);
         match (purpose, reply.map(|frame| frame.0)) {
             (StreamPurpose::Ping(seq), Ok(Frame::Message(Message::Ack(ack)))) => {
                 self.stream_ping_answered(seq, ack.seq);
@@ -122,6 +138,9 @@ impl GossipCore {
                         self.out.push(Output::Joined { stream, result: Err(rejection_reason) });
                     }
                     return;
+                }
+                if let Some(result @ Err(_)) = condition.map(|it| it.check(&state)) {
+                    return self.out.push(Output::Joined { stream, result });
                 }
                 if let StreamPurpose::Preflight(to) = purpose {
                     return self.on_preflight(stream, to, &state);

@@ -38,3 +38,4 @@ pub mod status;
 pub mod tokens;
 pub mod validate;
 pub mod volumes;
+mod waiting_clients;

@@ -71,6 +71,7 @@ pub struct Memory {
     priorities: priority::Classes,
     rotations: rotations::Rotations,
     seeding: seeding::Restores,
+    waiting_clients: super::waiting_clients::WaitingClients,
     tokens: tokens::Tokens,
 }
 
@@ -363,6 +364,9 @@ async fn operate(
     if observed.raft.is_some() {
         outcome.restore = memory.seeding.advance(pass, consul, &mut decided.plan_state).await;
         memory.departures.remove(pass, consul).await;
+        if decided.plan_state.seeding.is_none() {
+            Box::pin(memory.waiting_clients.join(pass, consul, observed)).await;
+        }
     }
     let fulfilled = request.as_ref().filter(|_| stored.is_fulfilled).map(|request| RequestResult {
         id: request.id.clone(),

@@ -199,7 +199,7 @@ pub async fn join(call: &Call<'_>) -> HttpResult {
     }
     let context = &call.state.agent;
     let resolver = if is_wan(call) { &context.wan_resolver } else { &context.resolver };
-    let (contacted, failures) = joining::join_once(pool, resolver, &[address]).await;
+    let (contacted, failures) = joining::join_on_request(pool, resolver, &address).await;
     if contacted == 0 {
         return Err(Failure::internal(multi_error(&failures)));
     }
@@ -209,7 +209,7 @@ pub async fn join(call: &Call<'_>) -> HttpResult {
 
 /// `PUT /v1/agent/leave`
 pub async fn leave(call: &Call<'_>) -> HttpResult {
-    call.state.agent.control.leave().await;
+    call.state.agent.control.leave().await.map_err(|error| Failure::internal(error.to_string()))?;
     done()
 }
 

@@ -258,7 +258,7 @@ async fn leave_and_reload_are_sent_to_the_agent() {
         other => panic!("not a reload: {other:?}"),
     }
     match agent.control.recv().await {
-        Some(ControlRequest::Leave(response)) => response.send(()).expect("still waiting"),
+        Some(ControlRequest::Leave(response)) => response.send(Ok(())).expect("still waiting"),
         other => panic!("not a leave: {other:?}"),
     }
     let (refused, left) = asked.await.expect("answered");

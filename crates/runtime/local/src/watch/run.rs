@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use backend::retry;
 use client::dial::CheckTls;
 use client::{AddressError, Client};
 use model::{Json, Token};
@@ -23,11 +24,27 @@ const BACKOFF_FIRST: Duration = Duration::from_secs(5);
 const BACKOFF_MAX: Duration = Duration::from_secs(180);
 /// Timeout of a request. Blocking queries take up to ten minutes.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(660);
+/// Timeout for the question whether the servers are down. An agent holds it during an outage.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the delay after this number of consecutive failures.
 #[must_use]
 pub fn backoff(failures: u32) -> Duration {
     (BACKOFF_FIRST * failures.saturating_mul(failures).min(1000)).min(BACKOFF_MAX)
+}
+
+/// Waits before the next request to an agent, but not beyond the end of an outage.
+pub async fn pause(client: &Client, delay: Duration) {
+    retry::pause(delay, || async {
+        let leader = tokio::time::timeout(LEADER_TIMEOUT, client.leader()).await;
+        match leader {
+            Ok(Ok(address)) => address.is_empty(),
+            // A refusal of this request shows no outage.
+            Ok(Err(client::Error::Status { status: ..500, .. })) => false,
+            Ok(Err(_)) | Err(_) => true,
+        }
+    })
+    .await;
 }
 
 /// Running watches of an agent.
@@ -202,7 +219,7 @@ async fn next_change(follower: &mut Follower) -> Change {
                 failures += 1;
                 let backoff = backoff(failures);
                 tracing::error!(target: "agent::watch", %error, retry = ?backoff, "Watch errored");
-                tokio::time::sleep(backoff).await;
+                pause(&follower.client, backoff).await;
             }
         }
     }

@@ -31,6 +31,8 @@ pub struct Lifetime {
     pub left: Duration,
     /// True if it should have been renewed.
     pub ends_soon: bool,
+    /// Time until it becomes valid; zero if it is.
+    pub starts_in: Duration,
 }
 
 /// Returns the lifetimes of certificates and of their authority. A bundle keeps old authorities
@@ -42,13 +44,20 @@ pub(super) fn lifetimes(
     let now = now();
     let authority = ca_file.and_then(|file| {
         let bundle = read_certificates(file).ok()?;
-        Some((file, bundle.iter().filter_map(|it| validity(it)).max_by_key(|it| it.left(now))?))
+        Some((
+            file,
+            bundle
+                .iter()
+                .filter_map(|it| validity(it))
+                .max_by_key(|it| (it.from <= now && now < it.until, it.left(now)))?,
+        ))
     });
     let all = presented.iter().map(|it| (it.file.as_path(), it.time)).chain(authority);
     all.map(|(file, time)| Lifetime {
         file: file.to_owned(),
         left: time.left(now),
         ends_soon: is_near(time, now),
+        starts_in: Validity { from: now, until: time.from }.length(),
     })
     .collect()
 }

@@ -54,7 +54,9 @@ fn of_certificate(error: &CertificateError) -> String {
 
 fn of_alert(alert: AlertDescription) -> String {
     let explanation = match alert {
-        AlertDescription::CertificateExpired => "the certificate of this agent has expired",
+        AlertDescription::CertificateExpired => {
+            "the certificate of this agent has expired, or is not valid yet"
+        }
         AlertDescription::UnknownCA => "it does not know the authority of this agent's certificate",
         AlertDescription::CertificateRequired => {
             "it wants a certificate; give this agent a cert_file and a key_file"

@@ -4,6 +4,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use arc_swap::ArcSwap;
@@ -69,6 +70,8 @@ pub struct AgentTls {
     current: ArcSwap<Current>,
     seen: Mutex<Vec<Stamp>>,
     refusals: RecentRefusals,
+    /// True if a server has refused the certificate of this agent.
+    is_refused: AtomicBool,
 }
 
 /// TLS configurations created from the settings and files; `None` if not configured.
@@ -109,6 +112,7 @@ impl AgentTls {
             current,
             seen,
             refusals: RecentRefusals::default(),
+            is_refused: AtomicBool::new(false),
         }))
     }
 
@@ -126,6 +130,7 @@ impl AgentTls {
             current,
             seen: Mutex::default(),
             refusals: RecentRefusals::default(),
+            is_refused: AtomicBool::new(false),
         })
     }
 
@@ -138,6 +143,16 @@ impl AgentTls {
         self.given.store(Arc::new(given));
         self.current.store(Arc::new(current));
         Ok(())
+    }
+
+    /// Records the reason why a connection to a server has failed.
+    pub(crate) fn note_failure(&self, refusal: &Refusal) {
+        self.is_refused.fetch_or(matches!(refusal, Refusal::OwnCertificate(_)), Ordering::Relaxed);
+    }
+
+    /// Returns whether a server has refused the certificate of this agent since the last call.
+    pub fn take_refusal(&self) -> bool {
+        self.is_refused.swap(false, Ordering::Relaxed)
     }
 
     /// Applies new settings and reloads the files. If this fails, nothing changes.

@@ -2,6 +2,8 @@
 
 use std::io;
 
+use rustls::AlertDescription::{BadCertificate, CertificateExpired, DecryptError, UnknownCA};
+
 use super::reason;
 
 /// Reason why a connection is refused, by this agent or by the other side.
@@ -10,6 +12,9 @@ pub enum Refusal {
     /// The handshake has failed.
     #[error("TLS: {0}")]
     Handshake(String),
+    /// The other side has refused the certificate of this agent.
+    #[error("TLS: {0}")]
+    OwnCertificate(String),
     /// The connection has ended during the handshake, without an error of TLS.
     #[error("TLS: {0}")]
     Interrupted(String),
@@ -68,10 +73,13 @@ impl Refusal {
 
 impl From<io::Error> for Refusal {
     fn from(error: io::Error) -> Self {
-        if error.get_ref().is_some_and(|inner| inner.is::<rustls::Error>()) {
-            Self::Handshake(reason(&error))
-        } else {
-            Self::Interrupted(reason(&error))
+        match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+            // A new root can have the name of an old one, and then the signature is wrong.
+            Some(rustls::Error::AlertReceived(
+                CertificateExpired | UnknownCA | BadCertificate | DecryptError,
+            )) => Self::OwnCertificate(reason(&error)),
+            Some(_) => Self::Handshake(reason(&error)),
+            None => Self::Interrupted(reason(&error)),
         }
     }
 }

@@ -144,8 +144,9 @@ async fn confirm_after_checks(router: &Router, confirm: impl Fn(Duration)) {
 }
 
 /// Waits between two background requests, so that changes coalesce and agents spread their load.
-async fn back_off(failures: u32) {
-    sleep(VIEW_FOLLOW_DELAY.delay(failures)).await;
+async fn back_off(router: &Router, failures: u32) {
+    let are_down = || std::future::ready(router.selection.lacks_leader());
+    backend::retry::pause(VIEW_FOLLOW_DELAY.delay(failures), are_down).await;
 }
 
 /// Returns the context of requests that an overloaded server sheds first.
@@ -504,7 +505,7 @@ impl Views {
             let watched = view.watched.notified();
             if view.idle() < VIEW_FOLLOW_DELAY.first / 4 {
                 // Its callers keep it current.
-                back_off(0).await;
+                back_off(&self.router, 0).await;
                 continue;
             }
             let Some(index) = self.index_to_follow(view) else { return };
@@ -512,7 +513,7 @@ impl Views {
                 if failures == 0 {
                     return self.subscription.watch(view).await;
                 }
-                back_off(failures).await;
+                back_off(&self.router, failures).await;
                 Outcome::Changed
             };
             let update = async {
@@ -520,7 +521,7 @@ impl Views {
                     Outcome::Changed => 0,
                     Outcome::Shed => return Err(ErrorKind::Busy),
                     Outcome::Unsupported => {
-                        back_off(0).await;
+                        back_off(&self.router, 0).await;
                         index
                     }
                 };
@@ -580,6 +581,10 @@ impl RequestHandler for Views {
 
     fn push(&self, server: ServerId, push: Push) -> Pending<'_, ()> {
         self.router.push(server, push)
+    }
+
+    fn lacks_leader(&self) -> bool {
+        self.router.lacks_leader()
     }
 
     fn is_offline(&self) -> bool {

@@ -208,7 +208,7 @@ impl Subscription {
                 Some(Err(_)) => failures += 1,
             }
             // The changed views are read meanwhile, so the next poll adds all their watches.
-            back_off(failures).await;
+            back_off(&self.router, failures).await;
         }
     }
 

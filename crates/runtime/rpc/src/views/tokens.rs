@@ -195,7 +195,7 @@ impl Views {
                 }
                 Err(_) => {
                     failures += 1;
-                    back_off(failures).await;
+                    back_off(&self.router, failures).await;
                 }
             }
         }

@@ -13,14 +13,15 @@ use tokio::time::sleep;
 use uuid::Uuid;
 
 use super::context::{LeaderContext, propose};
-use crate::connect_ca::vault_failure;
+use crate::connect_ca::{IntermediateClock, vault_failure};
 
 /// Runs work that may generate an RSA key. That takes seconds, in which Raft must not stall.
 fn generate<T>(work: impl FnOnce() -> T) -> T {
     if budget::may_take_long() { work() } else { tokio::task::block_in_place(work) }
 }
 
-/// Initializes the Connect CA if there is none, and removes expired roots.
+/// Initializes the Connect CA if there is none, replaces a root from the future, and removes
+/// expired roots.
 pub(super) async fn maintain_ca(context: &LeaderContext) {
     // Wait for the writes of earlier leaders. Otherwise, their CA would be replaced.
     if !context.mesh.enabled || context.raft.ready_to_read(Consistency::Default).await.is_err() {
@@ -39,7 +40,8 @@ pub(super) async fn maintain_ca(context: &LeaderContext) {
             let work = || connect_ca::initialize(&view, &given, Uuid::new_v4().to_string(), now);
             if view.mesh_ca().is_none() { generate(work) } else { work() }
         };
-        match initialized {
+        let repaired = || connect_ca::repair_root(&view, now);
+        match initialized.and_then(|command| command.map_or_else(repaired, |it| Ok(Some(it)))) {
             Ok(Some(command)) => Some(command),
             Ok(None) => connect_ca::prune(&view, now),
             Err(error) => {
@@ -67,8 +69,9 @@ pub(super) async fn follow_primary(context: &LeaderContext) {
     let Some(primary) = primary else { return std::future::pending().await };
     let mut index = 0;
     let mut is_failing = false;
+    let mut clock = IntermediateClock::default();
     loop {
-        match Box::pin(adopt_roots(context, &primary.datacenter, index)).await {
+        match Box::pin(adopt_roots(context, &primary.datacenter, index, &mut clock)).await {
             Ok(next) => (index, is_failing) = (next, false),
             Err(error) => {
                 if !is_failing {
@@ -90,6 +93,7 @@ async fn adopt_roots(
     context: &LeaderContext,
     primary: &str,
     index: u64,
+    clock: &mut IntermediateClock,
 ) -> Result<u64, RequestError> {
     if let Err(ProposeError::Failed(error)) =
         context.raft.ready_to_read(Consistency::Consistent).await
@@ -114,8 +118,8 @@ async fn adopt_roots(
         Some((vault, ca)) => !vault.has_intermediate_of(ca).await.map_err(vault_failure)?,
         None => false,
     };
-    if !is_lost && connect_ca::is_current(&context.raft.reader().view(), &roots, SystemTime::now())
-    {
+    let now = clock.time_for(stored.as_ref().map_or("", |ca| &ca.intermediate_cert));
+    if !is_lost && connect_ca::is_current(&context.raft.reader().view(), &roots, now) {
         return Ok(meta.index);
     }
     context.local.require_own_vault()?;

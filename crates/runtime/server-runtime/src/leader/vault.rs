@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 use super::context::{LeaderContext, MESH_INTERVAL};
-use crate::connect_ca::vault_failure;
+use crate::connect_ca::{IntermediateClock, vault_failure};
 
 /// Interval for comparing the intermediate mount with the state.
 const COMPARE_INTERVAL: Duration = Duration::from_mins(1);
@@ -38,8 +38,9 @@ pub(super) async fn maintain(context: &LeaderContext) {
     let mut compare_at = Instant::now();
     let mut warn_at = Instant::now();
     let mut failures = 0;
+    let mut clock = IntermediateClock::default();
     loop {
-        match Box::pin(step(context, &mut compare_at, &mut warn_at)).await {
+        match Box::pin(step(context, &mut compare_at, &mut warn_at, &mut clock)).await {
             Ok(()) => failures = 0,
             Err(error) => {
                 tracing::error!(target: "agent::connect", %error, "failed to maintain the certificate authority in Vault, will retry");
@@ -54,6 +55,7 @@ async fn step(
     context: &LeaderContext,
     compare_at: &mut Instant,
     warn_at: &mut Instant,
+    clock: &mut IntermediateClock,
 ) -> Result<(), RequestError> {
     let authority = &context.local.authority;
     let is_primary = !context.local.replicator().is_from_primary();
@@ -80,7 +82,8 @@ async fn step(
             *warn_at = Instant::now() + COMPARE_INTERVAL;
         }
     } else if is_primary && !ca.is_secondary() && Instant::now() >= *compare_at {
-        if let Some(renewed) = vault.renewed(&ca, SystemTime::now()).await.map_err(vault_failure)? {
+        let now = clock.time_for(&ca.vault_cert);
+        if let Some(renewed) = vault.renewed(&ca, now).await.map_err(vault_failure)? {
             store(context, renewed).await?;
         }
         *compare_at = Instant::now() + COMPARE_INTERVAL;

@@ -1,7 +1,8 @@
 //! Server certificate for peers. Each server signs its own with the key of the Connect CA, or asks
-//! Vault for it. It replaces the certificate when the CA root changes or half of the lifetime has
-//! passed.
+//! Vault for it. It replaces the certificate when the CA root changes, when half of the lifetime
+//! has passed, or while it is not valid yet.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -24,6 +25,9 @@ use crate::server::Server;
 /// Delay after a failure, so that callers without credentials cannot flood Vault.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
+/// Delay after a new certificate that is not valid yet.
+const EARLY_RETRY_DELAY: Duration = Duration::from_secs(30);
+
 /// Current certificate.
 #[derive(Default)]
 pub(super) struct Certificate {
@@ -39,7 +43,8 @@ struct State {
 
 struct Current {
     root: String,
-    renew_at: SystemTime,
+    /// Time in which it needs no replacement.
+    period: Range<SystemTime>,
     identity: Arc<CertifiedKey>,
 }
 
@@ -62,18 +67,17 @@ impl Certificate {
         let is_due = state
             .current
             .as_ref()
-            .is_none_or(|it| it.root != root || SystemTime::now() >= it.renew_at);
+            .is_none_or(|it| it.root != root || !it.period.contains(&SystemTime::now()));
         if is_due && state.retry_at.is_none_or(|at| Instant::now() >= at) {
             // It also applies if the handshake times out meanwhile.
             state.retry_at = Some(Instant::now() + super::limits::CONNECT_TIMEOUT + RETRY_DELAY);
             match create(server, &ca).await {
                 Ok(created) => {
-                    let current = Current {
-                        root,
-                        renew_at: created.renew_at,
-                        identity: Arc::new(read(&created)?),
-                    };
-                    *state = State { current: Some(current), retry_at: None };
+                    let period = connect_ca::valid_from(&created.chain_pem)..created.renew_at;
+                    let is_early = SystemTime::now() < period.start;
+                    let current = Current { root, period, identity: Arc::new(read(&created)?) };
+                    let retry_at = is_early.then(|| Instant::now() + EARLY_RETRY_DELAY);
+                    *state = State { current: Some(current), retry_at };
                 }
                 Err(error) => {
                     tracing::warn!(target: "agent::peering", %error, "failed to create the certificate of this server");

@@ -449,7 +449,7 @@ async fn expected_servers_bootstrap_one_cluster_and_later_ones_join_it() {
     }
     // The leader shuts down gracefully, so writes continue immediately.
     let at = leader_of(&servers).await;
-    servers[at].local.leave().await.unwrap();
+    servers[at].local.leave(TIMEOUT).await.unwrap();
     let other = (at + 1) % 4;
     put(&servers[other].backend, "b", "1").await.unwrap();
     until("the leader has left", || servers[other].raft.configuration().servers.len() == 3).await;

@@ -4,6 +4,7 @@
 mod cluster;
 mod harness;
 mod levels;
+mod readiness;
 mod rpc;
 mod single;
 mod subscriptions;
