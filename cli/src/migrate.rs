@@ -3,11 +3,13 @@
 use std::fs::File;
 use std::io::BufReader;
 use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use client::{Client, MigrationAction, os_error_text};
 use config::{Format, Inputs, Loaded, Source};
+use migration::{DataDir, Start};
 use model::{ErrorReason, MigrationPhase, MigrationStatus, format_duration};
 use serde_json::json;
 
@@ -26,8 +28,8 @@ const STOP_WRITES_INTERVAL: Duration = Duration::from_millis(200);
 /// Time for which `switch` waits for that.
 const STOP_WRITES_WAIT: Duration = Duration::from_secs(900);
 
-/// Number of other failures in a row after which it gives up.
-const SWITCH_FAILURES_MAX: u32 = 5;
+/// Time after which it gives up if it keeps failing for other causes. It covers an election.
+const SWITCH_RETRY_TIME: Duration = Duration::from_secs(30);
 
 /// Time for which it then waits for the old servers to leave.
 const LEAVE_WAIT: Duration = Duration::from_secs(30);
@@ -102,7 +104,7 @@ pub const SWITCH: Command = Command {
             servers the source of truth. All client agents must run Concord, unless the new \
             servers have consul_clients.enabled. In that case, the command prints a setting that \
             stops writes on the old servers, waits up to 15 minutes until it applies, and stops \
-            these servers after the switch. If the command fails, Consul remains the source of \
+            these servers after the switch. It repeats a failed copy for 30 seconds. If the command fails, Consul remains the source of \
             truth, and you can run the command again.",
     flags: &[MAX_PAUSE, PARTIAL],
     run: Run::Once(switch),
@@ -131,14 +133,37 @@ const TO: Flag = Flag::new(
     "Consul version that will restore the snapshot, such as 1.16.4. Required.",
 );
 
+const DATA_DIR: Flag = Flag::new(
+    "data-dir",
+    ValueKind::Text("path"),
+    "Data directory of a stopped Consul server, which then starts with the snapshot. Replaces OUTPUT.",
+);
+const KEYRING: Flag = Flag::new(
+    "keyring",
+    ValueKind::Text("path"),
+    "Copy of serf/local.keyring of a current agent, for -data-dir. Required with gossip encryption.",
+);
+const BOOTSTRAP: Flag = Flag::new(
+    "bootstrap",
+    ValueKind::Bool,
+    "Make the server in -data-dir the first leader. Use it on exactly one server.",
+);
+const NODE_ID: Flag = Flag::new(
+    "node-id",
+    ValueKind::Text("id"),
+    "Node ID of the server with -bootstrap, if its configuration sets node_id.",
+);
+
 /// The row of `export`.
 pub const EXPORT: Command = Command {
     name: "migrate export",
     synopsis: "Converts a snapshot to Consul's format",
-    usage: "[options] SNAPSHOT OUTPUT",
-    about: "Converts a Concord snapshot to one that Consul can restore, so that you can roll back after the switch. It does \
+    usage: "[options] SNAPSHOT [OUTPUT]",
+    about: "Converts a Concord snapshot to one that Consul can restore, so that you can roll back \
+            after the switch. With -data-dir, it prepares a Consul server instead: it sets the \
+            server's Raft and gossip files aside, and keeps its node ID and its tokens. It does \
             not need an agent.",
-    flags: &[EXPORT_PARTIAL, TO],
+    flags: &[BOOTSTRAP, DATA_DIR, KEYRING, NODE_ID, EXPORT_PARTIAL, TO],
     shared: SharedFlags::None,
     run: Run::Once(export),
 };
@@ -240,48 +265,68 @@ fn switch(parsed: &Parsed) -> Outcome {
     let max_pause = parsed.text(MAX_PAUSE).unwrap_or_default();
     let action = || MigrationAction::Switch { is_partial: parsed.is_set(PARTIAL), max_pause };
     with_agent(parsed, async |client| {
-        let status = match client.migration(action()).await {
-            Err(client::Error::Status { reason: ErrorReason::WritesNotStopped, .. }) => {
-                switch_once_stopped(&client, action).await.map_err(|error| {
-                    anyhow!("{error}\nIf you have stopped the writes, remove that setting and reload the old servers, or switch again at once.")
-                })?
+        let mut attempts = Attempts::default();
+        let mut printed = String::new();
+        let status = loop {
+            let error = match client.migration(action()).await {
+                Ok(status) => break status,
+                Err(error) => error,
+            };
+            let reason = match &error {
+                client::Error::Status { reason, .. } => *reason,
+                _ => ErrorReason::Other,
+            };
+            if reason == ErrorReason::WritesNotStopped && attempts.asked.is_none() {
+                ask_to_stop_writes();
             }
-            result => result.map_err(refusal)?,
+            let error = refusal(error);
+            if !attempts.may_repeat(reason, Instant::now()) {
+                return Err(match attempts.asked {
+                    Some(_) => anyhow!(
+                        "{error}\nIf you have stopped the writes, remove that setting and reload the old servers, or switch again at once."
+                    ),
+                    None => error,
+                });
+            }
+            if error.to_string() != printed {
+                printed = error.to_string();
+                eprintln!("Waiting: {}", printed.trim_start_matches("Error: "));
+            }
+            tokio::time::sleep(STOP_WRITES_INTERVAL).await;
         };
         Ok(describe(&until_servers_left(&client, status).await?))
     })
 }
 
-/// Asks the user to stop the writes on Consul's servers, and repeats the switch until they have.
-async fn switch_once_stopped<'a>(
-    client: &Client,
-    action: impl Fn() -> MigrationAction<'a>,
-) -> Result<MigrationStatus> {
+fn ask_to_stop_writes() {
     eprintln!(
         "The client agents of Consul stay, so its servers must refuse writes. Add this to the \
          configuration of each old server, keep it there, and run `consul reload` on all of them at \
          once:\n\n  {}\n\nThis command then switches, and stops the old servers.\n",
         migration::STOP_WRITES_SETTING
     );
-    let give_up = Instant::now() + STOP_WRITES_WAIT;
-    let (mut printed, mut failures) = (String::new(), 0);
-    loop {
-        let error = match client.migration(action()).await {
-            Ok(status) => return Ok(status),
-            Err(error) => error,
-        };
-        let is_waiting =
-            matches!(error, client::Error::Status { reason: ErrorReason::WritesNotStopped, .. });
-        failures = if is_waiting { 0 } else { failures + 1 };
-        let error = refusal(error);
-        if failures >= SWITCH_FAILURES_MAX || Instant::now() > give_up {
-            return Err(error);
+}
+
+/// Failed attempts to switch.
+#[derive(Default)]
+struct Attempts {
+    /// Time at which the user was asked to stop the writes.
+    asked: Option<Instant>,
+    /// Time since which all attempts have failed for another cause.
+    failing: Option<Instant>,
+}
+
+impl Attempts {
+    /// Records a failure, and returns whether to try again. Once the user may have stopped the
+    /// writes, giving up would prolong the outage, so each kind of failure is repeated.
+    fn may_repeat(&mut self, reason: ErrorReason, now: Instant) -> bool {
+        use ErrorReason::{AwaitingCopy, NoLeader, Unreachable, WritesNotStopped};
+        if reason == WritesNotStopped {
+            self.failing = None;
+            return now < *self.asked.get_or_insert(now) + STOP_WRITES_WAIT;
         }
-        if error.to_string() != printed {
-            printed = error.to_string();
-            eprintln!("Waiting: {}", printed.trim_start_matches("Error: "));
-        }
-        tokio::time::sleep(STOP_WRITES_INTERVAL).await;
+        (self.asked.is_some() || matches!(reason, AwaitingCopy | NoLeader | Unreachable))
+            && now < *self.failing.get_or_insert(now) + SWITCH_RETRY_TIME
     }
 }
 
@@ -298,7 +343,8 @@ async fn until_servers_left(client: &Client, first: MigrationStatus) -> Result<M
             );
         }
         tokio::time::sleep(POLL_INTERVAL).await;
-        status = send(client, MigrationAction::Status).await?;
+        // The switch is done, so an election among the new servers is no failure.
+        status = client.migration(MigrationAction::Status).await.unwrap_or(status);
     }
     Ok(MigrationStatus { pause_ms, ..status })
 }
@@ -359,42 +405,95 @@ fn describe(status: &MigrationStatus) -> Report {
     )
 }
 
-fn export(parsed: &Parsed) -> Outcome {
-    let [input, output] = parsed.args.as_slice() else {
-        return Err(usage_error("Expected two arguments: the snapshot and the new file"));
+/// Destination of an export.
+enum Destination<'a> {
+    File(&'a str),
+    Server(DataDir<'a>),
+}
+
+/// Returns the snapshot and the destination of `export`.
+fn export_paths(parsed: &Parsed) -> Result<(&str, Destination<'_>)> {
+    let (keyring, node_id) = (parsed.text(KEYRING).map(Path::new), parsed.text(NODE_ID));
+    let start = match (parsed.is_set(BOOTSTRAP), node_id) {
+        (true, _) => Start::Leader { node_id },
+        (false, None) => Start::Follower,
+        (false, Some(_)) => return Err(usage_error("-node-id needs -bootstrap")),
     };
+    match (parsed.args.as_slice(), parsed.text(DATA_DIR).map(Path::new)) {
+        ([input], Some(path)) => Ok((input, Destination::Server(DataDir { path, keyring, start }))),
+        (_, Some(_)) => Err(usage_error("Expected one argument with -data-dir: the snapshot")),
+        _ if keyring.is_some() || parsed.is_set(BOOTSTRAP) => {
+            Err(usage_error("-keyring and -bootstrap need -data-dir"))
+        }
+        ([input, output], None) => Ok((input, Destination::File(output))),
+        _ => Err(usage_error("Expected two arguments: the snapshot and the new file")),
+    }
+}
+
+fn file_error(path: &str, error: &std::io::Error) -> anyhow::Error {
+    failure(format!("{path}: {}", os_error_text(error)))
+}
+
+fn write_archive(path: &str, opened: &archive::Opened, export: &state::ConsulExport) -> Result<()> {
+    let file = File::options().write(true).create_new(true).mode(0o600).open(path);
+    let file = file.map_err(|error| file_error(path, &error))?;
+    archive::write_for_consul(&file, opened, export).and_then(|()| file.sync_all()).map_err(
+        |error| {
+            // The error of the write is the one to report.
+            let _ = std::fs::remove_file(path);
+            file_error(path, &error)
+        },
+    )
+}
+
+fn export(parsed: &Parsed) -> Outcome {
+    let (input, destination) = export_paths(parsed)?;
     let version = parsed.text(TO).and_then(migration::parse_version);
     let Some(version) = version.filter(|it| *it >= state::OLDEST_CONSUL) else {
         return Err(usage_error("-to must be the version of Consul, 1.8 or later"));
     };
-    let at = |path: &str, error| failure(format!("{path}: {}", os_error_text(&error)));
-    let opened =
-        archive::read(BufReader::new(File::open(input).map_err(|error| at(input, error))?))
-            .context("Error")?;
+    let file = File::open(input).map_err(|error| file_error(input, &error))?;
+    let opened = archive::read(BufReader::new(file)).context("Error")?;
     let export = opened.state.for_consul(version).map_err(failure)?;
     let losses = &export.losses;
     if !losses.is_empty() && !parsed.is_set(EXPORT_PARTIAL) {
         bail!("Error: Consul cannot hold {}; use -partial to leave that out", losses.join("; "));
     }
-    let file = File::options()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(output)
-        .map_err(|it| at(output, it))?;
-    if let Err(error) =
-        archive::write_for_consul(&file, &opened, &export).and_then(|()| file.sync_all())
-    {
-        // The error of the write is the one to report.
-        let _ = std::fs::remove_file(output);
-        return Err(at(output, error));
-    }
+    let place = match destination {
+        Destination::File(path) => {
+            write_archive(path, &opened, &export)?;
+            path.to_owned()
+        }
+        Destination::Server(dir) => {
+            let old = dir.install(&opened.state.view(), &export.bytes).map_err(failure)?;
+            format!("{}, and moved the old files to {}", dir.path.display(), old.display())
+        }
+    };
     let untested = migration::untested(version).map(|text| {
         format!("Warning: {text}. A wrong format crashes Consul, so first restore the file on a spare server.\n")
     });
     let err = losses.iter().map(|loss| format!("Left out: {loss}\n")).chain(untested).collect();
     Ok(Report {
         err,
-        ..Report::line(format!("Wrote the state at index {} to {output}", opened.state.index()))
+        ..Report::line(format!("Wrote the state at index {} to {place}", opened.state.index()))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_switch_outlasts_an_election_but_not_a_lasting_failure() {
+        let start = Instant::now();
+        let after = |seconds| start + Duration::from_secs(seconds);
+        let mut attempts = Attempts::default();
+        assert!(!attempts.may_repeat(ErrorReason::Other, start), "a refusal is final");
+        assert!(attempts.may_repeat(ErrorReason::AwaitingCopy, start));
+        assert!(attempts.may_repeat(ErrorReason::WritesNotStopped, after(20)));
+        assert!((100..130).all(|it| attempts.may_repeat(ErrorReason::Other, after(it))));
+        assert!(!attempts.may_repeat(ErrorReason::Other, after(130)));
+        assert!(attempts.may_repeat(ErrorReason::WritesNotStopped, after(919)));
+        assert!(!attempts.may_repeat(ErrorReason::WritesNotStopped, after(920)));
+    }
 }

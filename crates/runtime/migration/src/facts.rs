@@ -110,6 +110,8 @@ struct Stats {
 struct RaftStats {
     state: String,
     last_log_index: String,
+    #[serde(default)]
+    term: String,
     /// Number of other voters.
     #[serde(default)]
     num_peers: String,
@@ -126,6 +128,8 @@ pub(crate) struct Identity {
     pub(crate) datacenter: String,
     #[serde(default)]
     pub(crate) node_name: String,
+    #[serde(default, rename = "NodeID")]
+    pub(crate) node_id: String,
     pub(crate) version: String,
     pub(crate) server: bool,
 }
@@ -161,6 +165,11 @@ impl AgentSelf {
     pub(crate) fn raft_state(&self) -> Option<(bool, u64)> {
         let raft = self.stats.raft.as_ref()?;
         Some((raft.state == "Leader", raft.last_log_index.parse().ok()?))
+    }
+
+    /// Returns the term of a server that is the leader.
+    pub(crate) fn leading_term(&self) -> Option<u64> {
+        self.stats.raft.as_ref().filter(|it| it.state == "Leader")?.term.parse().ok()
     }
 
     /// Returns whether a server is the leader, and no other one can become it.

@@ -22,9 +22,14 @@
 //! - A forwarded response only counts if the leader was confirmed after it, under a lock that the
 //!   switch takes exclusively. The switch is one log entry, so it is atomic even if the leader
 //!   fails.
+//! - If the client agents of Consul stay, they can see what its leader does until it has exited.
+//!   `leaders` keeps that leader from changing data, and `servers_first` stops it.
+//! - `data_dir` is the way back. Consul's servers start with the data, so they are never empty.
 
 mod catalog;
+mod data_dir;
 mod facts;
+mod leaders;
 pub mod limits;
 pub mod plan;
 mod servers_first;
@@ -32,7 +37,11 @@ mod source;
 mod versions;
 
 pub use catalog::catalog_body;
+pub use data_dir::{DataDir, DataDirError, Start};
 pub use facts::{Protection, differences, left_out};
-pub use servers_first::{STOP_WRITES_SETTING, WriteProbe, cannot_stop_writes, runs_mesh};
+pub use leaders::Leaders;
+pub use servers_first::{
+    OldServers, STOP_WRITES_SETTING, WriteProbe, cannot_stop_writes, runs_mesh,
+};
 pub use source::{ForwardError, LOOP_HEADER, Source, SourceError};
 pub use versions::{parse_version, required_version, untested};

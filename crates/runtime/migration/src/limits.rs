@@ -66,13 +66,29 @@ pub const LOGGED_DIFFERENCES_MAX: usize = 100;
 /// Time for which the log of Consul must not grow before a switch that keeps its client agents.
 pub const STANDSTILL_TIME: Duration = Duration::from_millis(300);
 
-/// Longest time for which the writes of these agents are held while the old servers leave. That
-/// takes about ten seconds.
+/// Number of copies after which such a switch fails if the log keeps growing.
+pub const LAST_COPIES_MAX: u32 = 3;
+
+/// Longest time for which the writes of these agents are held while an old server stays open.
 pub const FORMER_SERVERS_WAIT: Duration = Duration::from_secs(20);
 
 /// Interval at which each server looks for the switch in its state, and the leader for the progress
-/// of the old servers that leave.
-pub const SWITCH_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// of the old servers.
+pub const SWITCH_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Time for which a follower of Consul can keep a write that it has admitted. It repeats the write
+/// for seven seconds by default, and its last backoff can be as long again.
+pub const REPEAT_TIME: Duration = Duration::from_secs(14);
+
+/// Timeout for the elections among Consul's servers before the last copy.
+pub const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Number of refused transfers after which the leader of Consul keeps its timers.
+pub const TRANSFERS_MAX: u32 = 3;
+
+/// Time for which restarted timers are good for another attempt to switch. Sessions last at least
+/// 20 seconds by default, which must also cover the copy and the five seconds until Consul exits.
+pub const TIMERS_REUSE_TIME: Duration = Duration::from_secs(5);
 
 /// Time within which a server of Consul must refuse a write to count as stopped.
 pub const REFUSAL_TIMEOUT: Duration = Duration::from_millis(500);

@@ -4,7 +4,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use migration::Source;
+use migration::{Leaders, Source};
+use model::ErrorReason;
 use parking_lot::Mutex;
 use server::request::RequestError;
 use tokio::sync::{Notify, RwLock, mpsc, oneshot};
@@ -25,6 +26,8 @@ pub(crate) struct Migrator {
     /// cancel one halfway.
     pub(crate) switches: Mutex<Option<mpsc::Sender<SwitchOrder>>>,
     pub(crate) progress: Mutex<Progress>,
+    /// Knowledge about the servers of Consul, if its client agents stay.
+    pub(crate) leaders: Mutex<Leaders>,
     /// Cancelled once the client agents of Consul no longer read from its servers.
     pub(crate) sole_source: CancellationToken,
 }
@@ -33,8 +36,35 @@ pub(crate) struct Migrator {
 pub(crate) struct SwitchOrder {
     pub(crate) is_partial: bool,
     pub(crate) pause_max: Duration,
+    /// State of Consul, if its client agents stay.
+    pub(crate) standstill: Option<Standstill>,
     /// Receives the time for which requests were held.
     pub(crate) done: oneshot::Sender<Result<Duration, RequestError>>,
+}
+
+/// State of Consul while all of its servers refuse writes.
+pub(crate) struct Standstill {
+    /// Last index of its log.
+    pub(crate) last_index: u64,
+    /// Server that must lead during the switch.
+    pub(crate) leader: String,
+    /// True if that server leads already.
+    pub(crate) is_leading: bool,
+}
+
+/// Snapshot of Consul that the copy equals.
+pub(crate) struct Copied {
+    /// Index of its last change of data.
+    pub(crate) source_index: u64,
+    /// Index of its last entry of the log.
+    pub(crate) log_index: u64,
+    /// End of its download.
+    pub(crate) received: Instant,
+}
+
+/// Returns the error for a copy that can succeed if it is repeated, such as during an election.
+pub(crate) fn failed_copy(cause: impl std::fmt::Display) -> RequestError {
+    RequestError::failed(cause.to_string()).with_reason(ErrorReason::AwaitingCopy)
 }
 
 /// Result of the comparisons of this leader.
@@ -77,6 +107,7 @@ impl Migrator {
             outdated: Notify::new(),
             switches: Mutex::default(),
             progress: Mutex::default(),
+            leaders: Mutex::default(),
             sole_source: CancellationToken::new(),
         }
     }

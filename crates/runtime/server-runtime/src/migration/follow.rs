@@ -4,16 +4,21 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use backend::tokens::now;
-use migration::limits::{COPIES, DELAY_FACTOR, DELAY_MAX, DELAY_MIN, SWITCH_PAUSE_MAX};
+use migration::SourceError;
+use migration::limits::{
+    COPIES, DELAY_FACTOR, DELAY_MAX, DELAY_MIN, LAST_COPIES_MAX, SWITCH_PAUSE_MAX,
+};
 use model::{MemberStatus, MigrationPhase};
 use raft::node::ProposeError;
 use serf::member_tags::AgentKind;
 use server::request::{Consistency, RequestError};
 use state::{Command, MigrationStep, Records};
-use tokio::sync::mpsc;
+use tokio::sync::{RwLockWriteGuard, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::servers_first::not_stopped;
 use super::{Progress, SwitchOrder, applied};
+use crate::migrator::{Copied, failed_copy};
 use crate::server::Server;
 
 /// Error for a source in the configuration of a cluster that is in use.
@@ -83,18 +88,21 @@ impl Server {
         progress.last_error = text;
     }
 
-    /// Makes the copy equal to the current state of Consul, and verifies that. Returns the index of
-    /// that state.
-    async fn catch_up(&self) -> Result<u64, RequestError> {
+    /// Makes the copy equal to the current state of Consul, and verifies that.
+    async fn catch_up(&self) -> Result<Copied, RequestError> {
         self.begin().await.map_err(crate::proposal_error)?;
         let started = Instant::now();
         let size_max = self.raft.reader().load().replacement_size_max(self.quota());
         let size_max = size_max.min(budget::SizeLimits::get().restore_bytes_max / COPIES);
         let opened = self.migrator.source()?.snapshot(size_max).await;
         self.migrator.progress.lock().is_refused =
-            opened.as_ref().is_err_and(migration::SourceError::is_about_data);
-        let opened = opened.map_err(|error| RequestError::failed(error.to_string()))?;
-        let source_index = opened.state.index();
+            opened.as_ref().is_err_and(SourceError::is_about_data);
+        let opened = opened.map_err(|error| match error {
+            SourceError::Request(_) | SourceError::Stalled(_) => failed_copy(error),
+            _ => RequestError::failed(error.to_string()),
+        })?;
+        let (source_index, log_index) = (opened.state.index(), opened.meta.index);
+        let received = Instant::now();
         let left_out = migration::left_out(&opened.inventory);
         let view = self.raft.reader().view();
         let state::Migration { version, source_index: copied, .. } =
@@ -141,7 +149,7 @@ impl Server {
             last_error,
             is_refused: false,
         };
-        Ok(source_index)
+        Ok(Copied { source_index, log_index, received })
     }
 
     /// Records the start of the migration, and creates the secret that the servers share.
@@ -162,44 +170,26 @@ impl Server {
     async fn switch(&self, order: &SwitchOrder) -> Result<Duration, RequestError> {
         let unchanged = |error: RequestError| {
             RequestError::failed(format!("{error}; Consul still owns the data"))
+                .with_reason(error.reason)
         };
-        let stopped = self.stopped_index().await?;
-        // Most changes are copied before requests are held, unless writes fail already.
-        if stopped.is_none() {
-            self.catch_up()
-                .await
-                .and_then(|_| self.check_ready(order.is_partial))
-                .map_err(unchanged)?;
-        }
-        let started = Instant::now();
-        let pause_max = order.pause_max.min(SWITCH_PAUSE_MAX);
-        let prepare = async {
-            let hold = self.migrator.hold.write().await;
-            let source_index = self.catch_up().await?;
-            if self
-                .migrator
-                .source()?
-                .last_write()
-                .await
-                .map_err(|error| RequestError::failed(error.to_string()))?
-                > source_index
-            {
-                return Err(RequestError::failed(
-                    "keys or sessions changed while requests were held: a client writes to Consul's servers directly, \
-                     or a session has just expired",
-                ));
+        match &order.standstill {
+            Some(found) => Box::pin(self.settle_consul(found)).await.map_err(unchanged)?,
+            // Most changes are copied before requests are held.
+            None => {
+                let copied = self.catch_up().await;
+                copied.and_then(|_| self.check_ready(order.is_partial)).map_err(unchanged)?;
             }
-            self.check_ready(order.is_partial).map(|()| (hold, source_index))
+        }
+        let (started, mut copies) = (Instant::now(), 0);
+        let (_hold, source_index) = loop {
+            let (hold, copied) = Box::pin(self.copy_last(order)).await.map_err(unchanged)?;
+            copies += 1;
+            if self.is_unchanged(order.standstill.as_ref(), &copied).await? {
+                break (hold, copied.source_index);
+            } else if copies == LAST_COPIES_MAX {
+                return Err(not_stopped("its log still grows"));
+            }
         };
-        let too_slow = |_| {
-            RequestError::failed(format!(
-                "could not catch up within {}",
-                model::format_duration(pause_max)
-            ))
-        };
-        let (_hold, source_index) =
-            timeout(pause_max, prepare).await.map_err(too_slow).flatten().map_err(unchanged)?;
-        self.check_standstill(stopped, started).await?;
         let version = self.raft.reader().load().migration().unwrap_or_default().version;
         let command = Command::Migration(MigrationStep::Switch { version, source_index });
         // Requests are held until the outcome is known, or until this server is no longer the
@@ -215,6 +205,36 @@ impl Server {
         self.migrator.switched.notify_waiters();
         tracing::info!(target: "agent::migration", source_index, "switched: these servers own the data now");
         Ok(started.elapsed())
+    }
+
+    /// Holds all forwarded requests, and catches up within the pause.
+    async fn copy_last(
+        &self,
+        order: &SwitchOrder,
+    ) -> Result<(RwLockWriteGuard<'_, ()>, Copied), RequestError> {
+        let (pause_max, is_stopped) =
+            (order.pause_max.min(SWITCH_PAUSE_MAX), order.standstill.is_some());
+        let copy = async {
+            let hold = self.migrator.hold.write().await;
+            let copied = self.catch_up().await?;
+            // Otherwise, the caller compares the whole log.
+            if !is_stopped
+                && self.migrator.source()?.last_write().await.map_err(failed_copy)?
+                    > copied.source_index
+            {
+                return Err(RequestError::failed(
+                    "keys or sessions changed while requests were held: a client writes to Consul's servers directly, \
+                     or a session has just expired",
+                ));
+            }
+            self.check_ready(order.is_partial).map(|()| (hold, copied))
+        };
+        let too_slow = |_| {
+            let text = format!("could not catch up within {}", model::format_duration(pause_max));
+            // Another attempt holds the requests again, which only pays if writes fail anyway.
+            if is_stopped { failed_copy(text) } else { RequestError::failed(text) }
+        };
+        timeout(pause_max, copy).await.map_err(too_slow).flatten()
     }
 
     /// Checks that no client agent runs Consul.

@@ -23,7 +23,7 @@ use state::{Command, MigrationStep, Outcome, Table};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::migrator::{Migrator, Progress, SwitchOrder};
+use crate::migrator::{Migrator, Progress, Standstill, SwitchOrder};
 use crate::server::{Attempt, Server};
 
 impl Migrator {
@@ -250,13 +250,15 @@ impl Server {
             }
             (MigrationRequest::Switch { is_partial, pause_ms_max }, MigrationPhase::Following) => {
                 let pause_max = Duration::from_millis(*pause_ms_max);
+                let mut standstill = None;
                 if self.keeps_consul_clients() {
                     // The caller polls until writes have stopped, and each order copies the state.
                     self.check_ready(*is_partial).map_err(ProposeError::Failed)?;
-                    self.check_last_copy(pause_max).map_err(ProposeError::Failed)?;
-                    self.stopped_index().await.map_err(ProposeError::Failed)?;
+                    standstill = self.standstill().await.map_err(|error| {
+                        ProposeError::Failed(self.check_last_copy(pause_max).err().unwrap_or(error))
+                    })?;
                 }
-                pause = Some(self.order_switch(*is_partial, pause_max).await?);
+                pause = Some(self.order_switch(*is_partial, pause_max, standstill).await?);
             }
         }
         Ok(MigrationReply::Status(MigrationStatus {
@@ -281,11 +283,12 @@ impl Server {
         &self,
         is_partial: bool,
         pause_max: Duration,
+        standstill: Option<Standstill>,
     ) -> Result<Duration, ProposeError> {
         let (done, result) = oneshot::channel();
         let orders = self.migrator.switches.lock().clone().ok_or(ProposeError::NotLeader)?;
         orders
-            .send(SwitchOrder { is_partial, pause_max, done })
+            .send(SwitchOrder { is_partial, pause_max, standstill, done })
             .await
             .map_err(|_| ProposeError::NotLeader)?;
         // A switch can be repeated, so the next leader is asked if this one has stopped following.

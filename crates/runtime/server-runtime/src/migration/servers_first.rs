@@ -3,12 +3,13 @@
 //! These agents write to Consul's servers, and nothing can forward their requests. So the user
 //! makes those servers refuse writes, and the switch verifies that. Then the new servers take the
 //! role `consul` in gossip, which attracts the agents, and the leader makes the old servers leave.
-//! Until they have left, an agent can read from either side, so the new servers hold all writes.
+//! Until those are closed, an agent can read from either side, so the new servers hold all writes.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use migration::limits::{FORMER_SERVERS_WAIT, PROBE_INTERVAL, STANDSTILL_TIME};
+use migration::Source;
+use migration::limits::{ELECTION_TIMEOUT, FORMER_SERVERS_WAIT, PROBE_INTERVAL, STANDSTILL_TIME};
 use model::{ErrorReason, MemberStatus};
 use serf::Pool;
 use serf::member_tags::{self, AgentKind};
@@ -16,10 +17,10 @@ use server::request::RequestError;
 use state::View;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::migrator::Progress;
+use crate::migrator::{Copied, Progress, Standstill, failed_copy};
 use crate::server::Server;
 
-fn not_stopped(cause: impl std::fmt::Display) -> RequestError {
+pub(super) fn not_stopped(cause: impl std::fmt::Display) -> RequestError {
     let text = format!("writes to Consul have not stopped: {cause}");
     RequestError::failed(text).with_reason(ErrorReason::WritesNotStopped)
 }
@@ -60,21 +61,26 @@ impl Server {
         refuse("these servers of Consul are down", down, "start them, or use `consul force-leave`")
     }
 
-    /// Checks that each server of Consul refuses writes, and returns the last index of their log.
-    /// Returns `None` if no client agent of Consul stays, so that no such step is needed.
-    pub(super) async fn stopped_index(&self) -> Result<Option<u64>, RequestError> {
+    /// Checks that each server of Consul refuses writes. Returns `None` if no client agent of
+    /// Consul stays, so that no such step is needed.
+    pub(super) async fn standstill(&self) -> Result<Option<Standstill>, RequestError> {
         if !self.keeps_consul_clients() {
             return Ok(None);
         }
-        let probes = self.migrator.source()?.probe_writes().await;
+        let (mut probes, mut errors) = (Vec::new(), String::new());
+        for result in self.migrator.source()?.probe_writes().await {
+            match result {
+                Ok(probe) => probes.push(probe),
+                Err(error) => errors += &format!(" ({error})"),
+            }
+        }
+        let (mut leaders, now) = (self.migrator.leaders.lock(), Instant::now());
+        probes.iter().for_each(|it| leaders.note(it, now));
         let mut accepting = Vec::new();
         for name in self.running(AgentKind::ConsulServer) {
-            let Some(probe) = probes.iter().flatten().find(|it| it.node == name) else {
-                let errors =
-                    probes.iter().filter_map(|it| Some(format!(" ({})", it.as_ref().err()?)));
+            let Some(probe) = probes.iter().find(|it| it.node == name) else {
                 return Err(RequestError::failed(format!(
-                    "cannot check the server {name} of Consul{}: migration.addresses must list each one",
-                    String::from_iter(errors)
+                    "cannot check the server {name} of Consul{errors}: migration.addresses must list each one"
                 )));
             };
             accepting.extend((!probe.refuses_writes).then_some(name));
@@ -85,24 +91,48 @@ impl Server {
                 accepting.join(", ")
             )));
         }
-        Ok(probes.iter().flatten().map(|it| it.last_index).max())
+        let leader = leaders.choose(&probes, now).ok_or_else(|| {
+            not_stopped("after an election, its servers can still repeat earlier writes")
+        })?;
+        Ok(Some(Standstill {
+            last_index: probes.iter().map(|it| it.last_index).fold(0, u64::max),
+            leader: leader.node.clone(),
+            is_leading: leader.is_leader,
+        }))
     }
 
-    /// Checks that the log of Consul still ends at the result of [`Self::stopped_index`]. A limit
-    /// above zero also refuses a probe at times, an admitted write can still be in progress, and
-    /// the first client agent of Consul can have joined since.
-    pub(super) async fn check_standstill(
-        &self,
-        index: Option<u64>,
-        since: Instant,
-    ) -> Result<(), RequestError> {
-        if index.is_some() {
-            sleep_until(since + STANDSTILL_TIME).await;
+    /// Gives Consul a leader that changes no data until it has exited; see [`migration::Leaders`].
+    pub(super) async fn settle_consul(&self, found: &Standstill) -> Result<(), RequestError> {
+        let started = Instant::now();
+        let needs_new_term = self.migrator.leaders.lock().has_old_timers(started);
+        if found.is_leading && !needs_new_term {
+            return Ok(());
         }
-        if self.stopped_index().await? == index {
-            Ok(())
-        } else {
-            Err(not_stopped("its log still grows"))
+        let elected = self.migrator.source()?.elect(&found.leader, needs_new_term);
+        let no_leader = |_| failed_copy(format_args!("Consul has not elected {}", found.leader));
+        timeout(ELECTION_TIMEOUT, elected).await.map_err(no_leader)?;
+        if needs_new_term {
+            self.migrator.leaders.lock().note_restart(started);
+        }
+        Ok(())
+    }
+
+    /// Returns whether the log of Consul still ends with the copy. A new leader has some entries to
+    /// write, a limit above zero also refuses a probe at times, and an admitted write can still be
+    /// in progress. `before` is the result of [`Self::standstill`] when the switch began.
+    pub(super) async fn is_unchanged(
+        &self,
+        before: Option<&Standstill>,
+        copied: &Copied,
+    ) -> Result<bool, RequestError> {
+        if before.is_some() {
+            sleep_until(copied.received + STANDSTILL_TIME).await;
+        }
+        match (before, self.standstill().await?) {
+            (None, None) => Ok(true),
+            (Some(_), Some(now)) if now.is_leading => Ok(now.last_index == copied.log_index),
+            (Some(_), Some(_)) => Err(not_stopped("its leader has changed")),
+            _ => Err(failed_copy("a client agent of Consul has joined or left during the switch")),
         }
     }
 
@@ -110,7 +140,7 @@ impl Server {
     pub(super) fn check_last_copy(&self, pause_max: Duration) -> Result<(), RequestError> {
         let Progress { last_error, duration, .. } = self.migrator.progress.lock().clone();
         if !last_error.is_empty() {
-            return Err(RequestError::failed(format!("the last copy has failed: {last_error}")));
+            return Err(failed_copy(format_args!("the last copy has failed: {last_error}")));
         }
         if duration > pause_max {
             let [took, max] = [duration, pause_max].map(model::format_duration);
@@ -152,16 +182,39 @@ impl Server {
             self.migrator.sole_source.cancel();
         };
         let stop_servers = async {
+            let mut leadership = self.raft.leadership();
             loop {
                 if self.raft.is_leader() && self.keeps_consul_clients() {
-                    let names = source.stop_servers().await;
-                    if !names.is_empty() {
-                        tracing::warn!(target: "agent::migration", ?names, "told servers of Consul to stop, because their data is outdated; disable them");
-                    }
+                    Box::pin(self.stop_old_servers(source)).await;
                 }
-                sleep(PROBE_INTERVAL).await;
+                tokio::select! {
+                    () = sleep(PROBE_INTERVAL) => {}
+                    Ok(()) = leadership.changed() => {}
+                }
             }
         };
         tokio::join!(release_writes, stop_servers);
+    }
+
+    /// Stops the servers of Consul that respond, and releases the writes once all are closed. That
+    /// happens long before they have left the pool.
+    async fn stop_old_servers(&self, source: &Source) {
+        let servers = source.old_servers().await;
+        let names = servers.names();
+        if names.is_empty() {
+            return;
+        }
+        tracing::warn!(target: "agent::migration", ?names, "stopping servers of Consul, because their data is outdated; disable them");
+        let release_writes = async {
+            servers.until_closed().await;
+            if self.running(AgentKind::ConsulServer).iter().all(|it| names.contains(it)) {
+                self.migrator.sole_source.cancel();
+            }
+            std::future::pending::<()>().await;
+        };
+        tokio::select! {
+            () = servers.stop() => {}
+            () = release_writes => {}
+        }
     }
 }
