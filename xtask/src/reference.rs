@@ -17,8 +17,10 @@ const WITH_DATAPLANE: &str = "::dataplanes_move_to_the_new_servers_";
 /// Test of `cluster` that needs the settings and the health stream of a newer client agent.
 const OF_CLUSTER: &str = "::a_watcher_on_a_client_agent_of_consul_";
 /// Tests that fail with Consul 1.8.7, so that only this command runs them.
-pub const OWN_TESTS: [&str; 5] = [
+pub const OWN_TESTS: [&str; 7] = [
+    "going_back_migration::",
     "mesh_migration::",
+    "switch_migration::",
     "::consul_answers_as_recorded",
     "::the_servers_move_first_",
     WITH_DATAPLANE,

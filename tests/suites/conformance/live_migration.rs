@@ -17,7 +17,7 @@ use tests::{Agent, Cluster, Program, eventually, http};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 pub const MANAGEMENT: &str = "6a1f1f5e-7d0c-4c58-9b1c-0f0e5c1d2a3b";
-const GOSSIP_KEY: &str = "pUqJrVyVRj5jsiYEkM/tFQYfWyJIv4s3XkvDwy7Cu5s=";
+pub const GOSSIP_KEY: &str = "pUqJrVyVRj5jsiYEkM/tFQYfWyJIv4s3XkvDwy7Cu5s=";
 
 /// Datacenter of Consul, and the settings that its agents share with the agents of Concord.
 pub struct Datacenter {

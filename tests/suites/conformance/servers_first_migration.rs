@@ -1,15 +1,63 @@
 //! Migration in which the client agents keep running Consul.
 
+use std::path::Path;
+use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use serde_json::json;
 use tests::kv_clients::KeyUsers;
-use tests::{Program, eventually};
+use tests::{Agent, Program, Running, eventually, text_of};
 
 use crate::live_migration::{Datacenter, MANAGEMENT, complete, create_session, wait_for};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
+const STOP_WRITES: &str = r#"limits { request_limits { mode = "enforcing", write_rate = 0 } }"#;
+
+/// One run of `consul migrate switch`, which is not repeated.
+pub struct Switch {
+    process: Running,
+    dir: tempfile::TempDir,
+}
+
+impl Switch {
+    /// Starts the command, and waits until it asks for the limit.
+    pub fn start(server: &Agent) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let mut command = Command::new(Program::ours().path());
+        command.args(["migrate", "switch"]).env("CONSUL_HTTP_TOKEN", MANAGEMENT);
+        command.env("CONSUL_HTTP_ADDR", server.address().port(8500).to_string());
+        let switch = Self { process: Running::start(&mut command, &dir.path().join("log")), dir };
+        switch.wait_for(STOP_WRITES);
+        switch
+    }
+
+    fn output(&self) -> String {
+        text_of(&self.dir.path().join("log"))
+    }
+
+    fn wait_for(&self, text: &str) {
+        eventually(text, TIMEOUT, || {
+            Some(self.output()).filter(|it| it.contains(text)).ok_or_else(|| self.output())
+        });
+    }
+
+    /// Adds the limit to the servers' directory of configuration files, and reloads all at once.
+    /// Returns the output of the command, which is an error if it has failed.
+    pub fn finish(mut self, old: &[Agent], config: &Path) -> Result<String, String> {
+        std::fs::write(config.join("stop.hcl"), STOP_WRITES).unwrap();
+        let path = format!("/v1/agent/reload?token={MANAGEMENT}");
+        std::thread::scope(|scope| {
+            for server in old {
+                scope.spawn(|| server.put(&path, ""));
+            }
+        });
+        let status = eventually("the end of the switch", 2 * TIMEOUT, || {
+            self.process.0.try_wait().unwrap().ok_or_else(|| self.output())
+        });
+        if status.success() { Ok(self.output()) } else { Err(self.output()) }
+    }
+}
 
 #[test]
 #[ignore = "needs Consul in CONCORD_ORACLE"]
@@ -52,8 +100,7 @@ fn the_servers_move_first_with_all_writes_and_locks() {
         });
     };
     refuses("accept them: n1, n2, n3");
-    let setting = r#"limits { request_limits { mode = "enforcing", write_rate = 0 } }"#;
-    std::fs::write(dir.path().join("stop.hcl"), setting).unwrap();
+    std::fs::write(dir.path().join("stop.hcl"), STOP_WRITES).unwrap();
     // Writes that the followers have admitted then wait for the leader, and must never succeed.
     let leader = datacenter.old.leader();
     datacenter.old.servers[leader].put("/v1/agent/reload", "");
@@ -78,4 +125,43 @@ fn the_servers_move_first_with_all_writes_and_locks() {
     assert!(datacenter.old.servers[leader].wait_until_ended().status.success());
     assert_eq!(users.check_history(Duration::ZERO).broken, Vec::<String>::new());
     wait_for(&clients[1], "/v1/health/node/c2", |checks| checks[0]["Status"] == json!("passing"));
+}
+
+#[test]
+#[ignore = "needs Consul 1.16; see `cargo xtask reference`"]
+fn the_servers_move_first_through_elections_on_both_sides() {
+    let dir = tempfile::tempdir().unwrap();
+    let files = format!("-config-dir={}", dir.path().display());
+    let mut datacenter = Datacenter::start_with_flag(Program::reference(), 3, "", &files);
+    let client = datacenter.client("c1");
+    datacenter.of_servers += "\nconsul_clients { enabled = true }";
+    let mut new = datacenter.new_servers(3, MANAGEMENT);
+    complete(&new.servers[0], &["follow"]);
+    let mut users = KeyUsers::start(Arc::new(Mutex::new(vec![client.address().port(8500)])), 7, "");
+    let (leader, asked) = (new.leader(), new.follower());
+    let switch = Switch::start(&new.servers[asked]);
+
+    // Consul has no leader until the copy has failed.
+    let [first, second] = [datacenter.old.leader(), datacenter.old.follower()];
+    for server in [first, second] {
+        datacenter.old.servers[server].kill();
+    }
+    switch.wait_for("the last copy has failed");
+    for server in [first, second] {
+        datacenter.old.servers[server].restart();
+    }
+    let write = |path: &str| {
+        eventually(path, TIMEOUT, || match client.request("PUT", path, b"")? {
+            response if response.status == 200 => Ok(()),
+            response => Err(response.text()),
+        });
+    };
+    write("/v1/kv/elected");
+    datacenter.old.servers.iter().for_each(|it| drop(it.wait_for_leader()));
+    new.servers[leader].kill();
+    println!("{}", switch.finish(&datacenter.old.servers, dir.path()).unwrap());
+    write("/v1/kv/after");
+    users.stop();
+    wait_for(&client, "/v1/kv/elected", |found| found[0]["Key"] == "elected");
+    assert_eq!(users.check_history(Duration::ZERO).broken, Vec::<String>::new());
 }
