@@ -367,7 +367,7 @@ fn describe(status: &MigrationStatus) -> Report {
         MigrationPhase::Following => "move the client agents of Consul",
         MigrationPhase::Aborted => "stop the new servers, and delete their data directories",
         MigrationPhase::Switched if status.keeps_consul_clients => {
-            "disable the old servers, rotate the gossip key, and only then remove the migration block"
+            "stop and disable the old servers, rotate the gossip key, and only then remove the migration block"
         }
         MigrationPhase::Switched if status.consul_servers.is_empty() => {
             "remove the migration block from the servers"

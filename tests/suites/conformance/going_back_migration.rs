@@ -9,7 +9,7 @@ use tests::pki::TestCa;
 use tests::{Agent, Cluster, ISOLATION, Program, eventually};
 
 use crate::live_migration::{Datacenter, GOSSIP_KEY, MANAGEMENT, complete, settings, wait_for};
-use crate::servers_first_migration::Switch;
+use crate::servers_first_migration::{Switch, kill_after_shutdown};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const PAGE: &str = include_str!("../../../docs/operations/migrating.md");
@@ -123,9 +123,7 @@ fn migrate(datacenter: &mut Datacenter, moved: &mut [Agent], config: Option<&Pat
     });
     if let Some(config) = config {
         Switch::start(&new).finish(&datacenter.old.servers, config).unwrap();
-        for server in &mut datacenter.old.servers {
-            server.wait_until_ended();
-        }
+        datacenter.old.servers.iter_mut().for_each(kill_after_shutdown);
         std::fs::remove_file(config.join("stop.hcl")).unwrap();
     } else {
         complete(&new, &["switch"]);

@@ -59,6 +59,14 @@ impl Switch {
     }
 }
 
+/// Waits until an old server shuts down, and kills it, because its Raft library can hang then.
+pub fn kill_after_shutdown(server: &mut Agent) {
+    eventually("the shutdown", TIMEOUT, || {
+        server.log().contains("shutting down server").then_some(()).ok_or_else(String::new)
+    });
+    server.kill();
+}
+
 #[test]
 #[ignore = "needs Consul in CONCORD_ORACLE"]
 fn the_plan_offers_servers_first_only_if_consul_can_stop_writes() {
@@ -110,9 +118,7 @@ fn the_servers_move_first_with_all_writes_and_locks() {
         datacenter.old.servers[follower].put("/v1/agent/reload", "");
     }
     complete(&new.servers[0], &["switch"]);
-    for server in &mut datacenter.old.servers {
-        assert!(server.wait_until_ended().status.success());
-    }
+    datacenter.old.servers.iter_mut().for_each(kill_after_shutdown);
     for client in &clients {
         client.put_with_retry("/v1/kv/after", "");
         assert_eq!(client.get_json("/v1/kv/held"), held);
