@@ -16,7 +16,7 @@ use model::{NodeName, Timestamp, Token};
 use server::acl::query::CallerPermissions;
 use server::acl::{Caller, CompiledRules, denied, not_found};
 use server::request::{ErrorKind, ReadMeta, RequestError};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::Backend;

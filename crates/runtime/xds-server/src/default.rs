@@ -4,7 +4,7 @@
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use backend::{Backend, retry};
+use backend::Backend;
 use budget::Backoff;
 use model::Token;
 use server::operation;
