@@ -1,8 +1,6 @@
 //! Changes of the set of servers.
 
-use tests::witness::Check;
-
-use crate::site::{Excuse, NO_LEADER, RUNBOOK, Setup, Site};
+use crate::site::{NO_LEADER, RUNBOOK, Setup, Site};
 
 /// Imports so many keys that a new server needs a while to apply them.
 const IMPORT: &str = r#"jq -n '[range(30000) | {key: "import/\(.)", flags: 0, value: "dmFsdWU="}]' |
@@ -61,10 +59,12 @@ fn a_single_server_leaves_returns_and_is_replaced() {
             site.run(&format!("consul leave -http-addr=https://10.0.0.{number}:8501"));
         }
     });
-    let leaves = Excuse(Check::Dns, RUNBOOK, "No known Consul servers");
-    site.change("The only server leaves and returns", &[NO_LEADER, leaves], |site| {
+    site.change("The only server leaves and returns", &[NO_LEADER], |site| {
         site.run("consul leave && ssh 10.0.0.1 'systemctl stop consul'");
         site.run("ssh 10.0.0.1 systemctl start consul");
+        site.witness.await_writes(10);
+        // Consul's client agent never uses `retry_join` again.
+        site.run("consul join $LEGACY");
     });
     site.change("The only server is replaced after an import", &[], |site| {
         site.run("consul operator autopilot set-config -server-stabilization-time=1s");
