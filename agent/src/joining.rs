@@ -23,6 +23,8 @@ use crate::tasks::Tasks;
 
 /// Interval at which a server compares its tags with its state.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(500);
+/// Time for which a `consul join` on a client agent counts. The servers may still be bootstrapping.
+const REQUEST_LIFETIME: Duration = Duration::from_secs(60);
 
 /// Part of an agent that knows its cluster.
 #[derive(Clone)]
@@ -232,11 +234,9 @@ fn set_tag(pool: &Pool, name: &str, value: &str) {
 /// Announces the cluster of a server as soon as it has one, and then the identity of its data.
 async fn announce(raft: RaftNode, datacenter: String, lan: Pool, wan: Option<Pool>) {
     set_tag(&lan, CLUSTER_TAG, &raft.wait_for_cluster().await.to_string());
-    let mut announced = DataId::default();
     loop {
         let id = raft.reader().load().data_id(&datacenter);
-        if id != announced {
-            announced = id;
+        if id != DataId::default() {
             let is_stored = raft.settings().data_dir.is_some();
             let value = if is_stored { format!("{:x}", id.0) } else { DATA_IN_MEMORY.to_owned() };
             for pool in std::iter::once(&lan).chain(&wan) {
@@ -257,12 +257,12 @@ async fn follow_requests(
 ) {
     while requests.changed().await.is_ok() {
         let addresses = requests.borrow_and_update().clone();
-        let members = lan.members();
         let cluster = match &belonging {
             Belonging::Client(affinity) => {
-                affinity.unacceptable(&members, &servers_in(&members, &datacenter))
+                let found = refused_cluster(affinity, &lan, &datacenter);
+                tokio::time::timeout(REQUEST_LIFETIME, found).await.ok()
             }
-            Belonging::Server(raft) if leads_to_client(&members, &addresses) => {
+            Belonging::Server(raft) if leads_to_client(&lan.members(), &addresses) => {
                 Some(raft.wait_for_cluster().await.to_string())
             }
             Belonging::Server(_) => None,
@@ -273,13 +273,26 @@ async fn follow_requests(
     }
 }
 
-/// Returns whether an address can belong to a client agent, which may advertise another one.
+/// Waits until a client agent has no server of its own, and its pool has a cluster that it would not
+/// use by itself. An agent that has its servers must not approve a stray cluster for later.
+async fn refused_cluster(affinity: &ClusterAffinity, lan: &Pool, datacenter: &str) -> String {
+    loop {
+        let members = lan.members();
+        if !affinity.has_server()
+            && let Some(cluster) =
+                affinity.unacceptable(&members, &servers_in(&members, datacenter))
+        {
+            return cluster;
+        }
+        sleep(ANNOUNCE_INTERVAL).await;
+    }
+}
+
+/// Returns whether a live client agent advertises one of the addresses.
 fn leads_to_client(members: &[Arc<Member>], addresses: &[std::net::SocketAddr]) -> bool {
-    let of_kind = |kind| {
-        members
-            .iter()
-            .filter(move |it| it.status == Status::Alive && member_tags::kind(it) == Some(kind))
-    };
-    of_kind(AgentKind::Client).next().is_some()
-        && addresses.iter().any(|address| of_kind(AgentKind::Server).all(|it| it.addr != *address))
+    members.iter().any(|it| {
+        it.status == Status::Alive
+            && member_tags::kind(it) == Some(AgentKind::Client)
+            && addresses.contains(&it.addr)
+    })
 }

@@ -180,3 +180,18 @@ fn a_watch_continues_soon_after_an_outage() {
         if text.contains("later") { Ok(()) } else { Err(text) }
     });
 }
+
+#[test]
+fn a_join_of_a_client_agent_waits_until_the_new_servers_have_a_cluster() {
+    let addresses = [(); 2].map(|()| LoopbackAddress::free());
+    let mut old = server(addresses[0], "original", &[]);
+    let client = client("c", addresses);
+    settle(&client);
+    leave(&mut old);
+    let start = |name| Agent::start(&Program::ours(), &["-server", "-bootstrap-expect=2", name]);
+    let (first, second) = (start("-node=first"), start("-node=second"));
+    client.put(&format!("/v1/agent/join/{}", first.address()), "");
+    second.put(&format!("/v1/agent/join/{}", first.address()), "");
+    first.wait_for_leader();
+    wait_for_service(&first);
+}

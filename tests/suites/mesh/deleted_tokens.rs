@@ -230,3 +230,31 @@ fn the_built_in_proxy_follows_its_token_file() {
     agent.put(intention, r#"{"Action": "allow"}"#);
     drop(open());
 }
+
+#[test]
+fn a_proxy_that_a_restore_keeps_open_follows_a_denying_default() {
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let file = dir.path().join("acl.hcl");
+    let configure = |default: &str| {
+        let tokens = r#"tokens { initial_management = "root" default = "root" }"#;
+        let text = format!("acl {{ enabled = true default_policy = {default:?} {tokens} }}");
+        std::fs::write(&file, text).expect("a file");
+    };
+    configure("allow");
+    let flag = format!("-config-file={}", file.display());
+    let mut agent = Agent::server(&Program::ours(), &["-node=n1", &flag]);
+    until_bootstrapped(&agent);
+    echo_at(agent.address().port(5000));
+    register(&agent, "api", 5000, 21000, &[]);
+    register(&agent, "web", 81, 21010, &[("api", 9000)]);
+    // The token only works through the default policy.
+    let [_, token] = create_token(&agent, ["other", "unrelated"]);
+    let snapshot = agent.request_with_retry("GET", "/v1/snapshot", b"").body;
+    assert_eq!(agent.request_with_retry("PUT", "/v1/snapshot", &snapshot).status, 200);
+    let _proxies = [&["-sidecar-for", "api", "-token", &token][..], &["-sidecar-for", "web"]]
+        .map(|flags| RunningProxy::start(agent.program(), &agent, flags));
+    let stream = eventually("a connection", TIMEOUT, || connect(agent.address().port(9000)));
+    configure("deny");
+    agent.restart();
+    until_closed(&stream);
+}

@@ -1,6 +1,8 @@
 //! Changes of gossip keys, certificates and their authority.
 
-use crate::site::{GOSSIP, RESTART, Setup, Site};
+use tests::witness::Check;
+
+use crate::site::{Excuse, GOSSIP, RESTART, Setup, Site};
 
 /// Library that changes the time that a process sees.
 const FAKETIME: &str = "/usr/lib/*/faketime/libfaketimeMT.so.1";
@@ -107,7 +109,9 @@ fn certificates_from_a_wrong_clock_are_replaced() {
             FAKETIME_CACHE_DURATION=1 FAKETIME_DONT_FAKE_MONOTONIC=1 > /etc/consul.d/consul.env &&
             systemctl restart consul'"#
     ));
-    site.change("The leader's clock is two hours ahead, and is corrected", &[], |site| {
+    let signed = "A server whose clock is ahead signs certificates that are not valid yet";
+    let refused = Excuse(Check::Requests, "docs/operations/tls.md", signed);
+    site.change("The leader's clock is two hours ahead, and is corrected", &[refused], |site| {
         site.run("wrong=$(leader_last | sed 's/.* //') && ssh $wrong 'echo +2h > /etc/faketimerc'");
         site.until("grep clocks <(consul troubleshoot cluster) | grep -v passing");
         site.run("ssh $BACKEND 'systemctl restart consul && systemctl restart api-proxy' &");

@@ -78,9 +78,16 @@ fn the_remaining_server_recovers() {
         site.until("grep 'raft recover' <(consul troubleshoot cluster)");
         site.witness.forget_writes(failure - std::time::Duration::from_secs(1));
         site.recover();
-        for machine in [2, 3] {
-            site.await_vote(machine);
+        site.await_vote(3);
+        // The last leader had begun to send data to the first of them.
+        site.until(
+            "consul operator raft list-peers | grep 'server-2.* true ' ||
+            tail -n 50 $MACHINES/10.0.0.2/var/log/consul.log | grep 'different Raft clusters'",
+        );
+        if !site.run("voters").contains("server-2") {
+            site.empty_server(2);
         }
+        site.await_vote(2);
     });
     site.finish();
 }

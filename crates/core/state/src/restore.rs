@@ -82,13 +82,17 @@ pub struct RestorePlan {
     /// Selectors of the single objects that get their version in the snapshot anyway.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub revived: Vec<String>,
+    /// Accessor IDs of newer tokens that are added. Unlike the kept ones, they only bring the roles
+    /// and policies that the snapshot lacks, so that other tokens are not affected.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub added_tokens: Vec<String>,
 }
 
 impl RestorePlan {
     /// Returns the level that a server needs to follow the plan.
     #[must_use]
     pub fn level(&self) -> Level {
-        if self.retained.is_empty() && self.revived.is_empty() {
+        if self.retained.is_empty() && self.revived.is_empty() && self.added_tokens.is_empty() {
             Level::REVOCATIONS
         } else {
             Level::RETAINED_EDITS

@@ -26,7 +26,7 @@ use crate::limits::{DELETED_TOKEN_GRACE, HANDSHAKE_TIMEOUT, RETRY, UNCHANGED_DEL
 /// Status of a response to a token that may not read the intentions.
 const FORBIDDEN: u16 = 403;
 const OK: u16 = 200;
-/// Header with the default that the proxy enforces.
+/// Header with the default that the proxy enforces, and in a refusal with the current one.
 const ENFORCED_DEFAULT: &str = "x-concord-default-intention";
 
 /// Decisions about the callers of one service.
@@ -45,6 +45,8 @@ struct State {
     policy: Option<IntentionPolicy>,
     /// True if the agent allows callers without an intention; `None` while that is unknown.
     default: Option<bool>,
+    /// The intentions of a policy that allows by default.
+    beside_allow: Option<MatchingIntentions>,
     /// The last request for the intentions has succeeded.
     is_current: bool,
     /// Time at which the leader first confirmed that the token was deleted.
@@ -206,6 +208,9 @@ impl Intentions {
         for name in std::iter::once(&self.service).chain(&self.others) {
             match self.authorize_stranger(name).await {
                 Ok(reply) if reply.status == FORBIDDEN => {
+                    if reply.header(ENFORCED_DEFAULT) == "deny" {
+                        self.deny_by_default();
+                    }
                     return reply.header("x-concord-permission-lost") != "false";
                 }
                 // The token only lacks `intention:read`, or the permission for another name.
@@ -214,6 +219,18 @@ impl Intentions {
             }
         }
         true
+    }
+
+    /// Applies a denying default to the last intentions, which the token can no longer read.
+    fn deny_by_default(&self) {
+        let matching = {
+            let mut state = self.lock();
+            state.default = Some(false);
+            state.beside_allow.take().filter(|_| state.policy.is_some())
+        };
+        if let Some(matching) = matching {
+            self.apply(for_connections(matching, false));
+        }
     }
 
     /// Notes whether the token has lost its permission, and closes the service if that has lasted
@@ -254,6 +271,7 @@ impl Intentions {
         let found = self.read(&parameters, options).await?;
         let Some(matching) = decode(&found.rows, &names) else {
             tracing::error!(target: "agent::proxy", service = self.service, "the intentions are malformed, denying all callers");
+            self.lock().beside_allow = None;
             self.apply(for_connections(MatchingIntentions::default(), false));
             return Ok(found.index);
         };
@@ -267,6 +285,7 @@ impl Intentions {
             (default.is_ok() || state.policy.is_some()).then_some(state.default == Some(true))
         };
         if let Some(allows_by_default) = allows_by_default {
+            self.lock().beside_allow = allows_by_default.then(|| matching.clone());
             self.apply(for_connections(matching, allows_by_default));
         }
         default.map(|_| found.index)

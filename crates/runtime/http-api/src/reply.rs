@@ -39,6 +39,9 @@ const ERROR_REASON: HeaderName = HeaderName::from_static(model::ERROR_REASON_HEA
 const FENCING_TOKEN: HeaderName = HeaderName::from_static("x-concord-fencing-token");
 const TOKEN_DELETED: HeaderName = HeaderName::from_static("x-concord-token-deleted");
 const PERMISSION_LOST: HeaderName = HeaderName::from_static("x-concord-permission-lost");
+/// Default for calls without an intention: in a request, the one that a proxy enforces.
+pub(crate) const DEFAULT_INTENTION: HeaderName =
+    HeaderName::from_static("x-concord-default-intention");
 const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 
 /// Response of a handler, including 404 for a missing object.
@@ -349,6 +352,14 @@ impl Failure {
     pub fn with_lost_permission(mut self, is_lost: bool) -> Self {
         let value = HeaderValue::from_static(if is_lost { "true" } else { "false" });
         self.headers.push((PERMISSION_LOST, value));
+        self
+    }
+
+    /// Reports the default for calls without an intention, which a refused proxy cannot ask for.
+    #[must_use]
+    pub fn with_default_intention(mut self, allows: Option<bool>) -> Self {
+        let value = |allows| HeaderValue::from_static(if allows { "allow" } else { "deny" });
+        self.headers.extend(allows.map(|it| (DEFAULT_INTENTION, value(it))));
         self
     }
 

@@ -105,7 +105,7 @@ pub fn run(
                     }
                     Err(error) => {
                         tracing::debug!(target: "agent::anti_entropy", %error, "failed to report the tokens");
-                        backoff.advance()
+                        backoff.advance() * scale(cluster_size())
                     }
                 };
                 due = Instant::now() + wait;

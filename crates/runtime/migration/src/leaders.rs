@@ -11,10 +11,13 @@
 //! Its other changes follow gossip or the clock, as the changes of the new leader do.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use crate::limits::{REPEAT_TIME, SWITCH_POLL_INTERVAL, TIMERS_REUSE_TIME, TRANSFERS_MAX};
+use crate::limits::{
+    EXIT_TIME, REPEAT_TIME, SWITCH_POLL_INTERVAL, TIMERS_REUSE_TIME, TRANSFERS_MAX,
+};
 use crate::servers_first::{OldServers, WriteProbe};
 use crate::source::Source;
 
@@ -55,7 +58,14 @@ impl Leaders {
         fitting.max_by_key(|it| it.is_leader)
     }
 
-    /// Returns whether a session could expire before the old leader has exited.
+    /// Returns whether a session with this TTL could expire before a leader has exited that is told
+    /// to leave now. Consul's timers run for twice the TTL.
+    #[must_use]
+    pub fn may_expire(&self, ttl: Duration, now: Instant) -> bool {
+        self.restarted.is_none_or(|at| now + EXIT_TIME >= at + 2 * ttl)
+    }
+
+    /// Returns whether the timers must be restarted before another copy.
     #[must_use]
     pub fn has_old_timers(&self, now: Instant) -> bool {
         self.restarted.is_none_or(|at| now >= at + TIMERS_REUSE_TIME)
@@ -101,6 +111,19 @@ impl Source {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_slow_copy_only_endangers_sessions_with_a_short_ttl() {
+        let (mut leaders, start) = (Leaders::default(), Instant::now());
+        let seconds = Duration::from_secs;
+        assert!(leaders.may_expire(seconds(60), start), "the timers are unknown");
+        leaders.note_restart(start);
+        let may_expire = |ttl, copy| leaders.may_expire(seconds(ttl), start + seconds(copy));
+        assert_eq!(
+            [may_expire(10, 13), may_expire(10, 14), may_expire(15, 20)],
+            [false, true, false]
+        );
+    }
 
     /// Probes the servers `a` and `b`, and returns the choice.
     fn probe(leaders: &mut Leaders, leader: &str, limited: &str, now: Instant) -> Option<String> {

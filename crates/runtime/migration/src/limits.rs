@@ -86,6 +86,9 @@ pub const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of refused transfers after which the leader of Consul keeps its timers.
 pub const TRANSFERS_MAX: u32 = 3;
 
+/// Time from the switch until the old leader has exited. Consul waits five seconds after it leaves.
+pub const EXIT_TIME: Duration = Duration::from_secs(6);
+
 /// Time for which restarted timers are good for another attempt to switch. Sessions last at least
 /// 20 seconds by default, which must also cover the copy and the five seconds until Consul exits.
 pub const TIMERS_REUSE_TIME: Duration = Duration::from_secs(5);

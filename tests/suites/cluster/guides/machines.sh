@@ -11,7 +11,7 @@ export MACHINES=$HOME/.machines
 ssh() {
     local dir=$MACHINES/${1#root@}
     shift
-    (unset "${!CONSUL_@}"; nsenter --target "$(< "$dir/pid")" --net --mount --uts env -C "$dir" PATH="/var/bin:$PATH" bash -c "$*")
+    (unset "${!CONSUL_@}"; nsenter --target "$(< "$dir/pid")" --net --mount --uts env -C "$dir" PATH="/var/bin:$PATH" TMPDIR=/var/tmp bash -c "$*")
 }
 
 scp() {
@@ -50,7 +50,7 @@ systemctl() {
     esac
 }
 
-# Runs the ExecStart line of a unit, with the program from PATH. Supports Type=notify and Restart=always.
+# Runs the ExecStart line of a unit, with the program from PATH. Supports Type=notify and restarts.
 start_unit() (
     local file=/etc/systemd/system/$1.service command child
     command=$(sed -n 's|^ExecStart=/usr/bin/||p' "$file") || return
@@ -73,7 +73,7 @@ print("ready")')
             child=$!
             echo $child > "/run/$1.main"
             wait $child
-            grep -qx Restart=always "$file" && sleep 2 || break
+            grep -qx -e Restart=always -e "RestartForceExitStatus=$?" "$file" && sleep 2 || break
         done
         rm "/run/$1.pid" "/run/$1.active"
     ) >> "/var/log/$1.log" 2>&1 < /dev/null &
@@ -114,7 +114,7 @@ export -f apt-get systemctl start_unit stop_unit kill_unit cut_power reboot
 start_machine() (
     local address=10.0.0.$1 network=--net
     [ "$1" != 1 ] || network=
-    mkdir -p "$MACHINES/$address"/{etc/systemd/system,var/lib,var/log,run,usr/share/doc}
+    mkdir -p "$MACHINES/$address"/{etc/systemd/system,var/lib,var/log,var/tmp,run,usr/share/doc}
     cd "$MACHINES/$address"
     cp /etc/ld.so.cache etc/
     printf '%s:x:0:0::/:/bin/sh\n' root consul > etc/passwd

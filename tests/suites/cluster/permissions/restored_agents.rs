@@ -159,3 +159,71 @@ fn the_primary_datacenter_keeps_the_tokens_of_a_secondary_one() {
         [200, 200, 403]
     );
 }
+
+#[test]
+fn a_guessed_token_and_the_token_of_a_query_leave_shared_policies_to_the_snapshot() {
+    let server = Guarded::start();
+    let old = server.token(READ_CATALOG);
+    let policy = own(&server, &old).json()["Policies"][0].clone();
+    let query = |token: &str| json!({"Name": "web", "Token": token, "Service": {"Service": "web"}});
+    let id = text(&server.manage("POST", "query", &query(&old)), "ID");
+    let snapshot = save(&server);
+    let path = format!("acl/policy/{}", text(&policy, "ID"));
+    let widened = format!(r#"{READ_CATALOG} key_prefix "" {{ policy = "write" }}"#);
+    server.manage("PUT", &path, &json!({"Name": policy["Name"], "Rules": widened}));
+    let [guessed, lent] = [(); 2].map(|()| {
+        text(&server.manage("PUT", "acl/token", &json!({"Policies": [policy]})), "SecretID")
+    });
+    server.manage("PUT", &format!("query/{id}"), &query(&lent));
+
+    let newer = save(&server);
+    assert_eq!(kept(&try_restore(&server, MANAGEMENT, "&force&dry-run", &snapshot).json()), 1);
+    assert_eq!(kept(&try_restore(&server, MANAGEMENT, "&force&dry-run", &newer).json()), 0);
+    let _worker = start_worker(&server, "-hcl=acl { enabled = true }");
+    assert_eq!(try_restore(&server, MANAGEMENT, "&keep-agent-tokens", &snapshot).status, 200);
+    assert_eq!([&guessed, &lent].map(|it| own(&server, it).status), [200, 200]);
+    assert_eq!(text(&server.get(&path), "Rules"), READ_CATALOG);
+}
+
+#[test]
+fn a_restore_in_the_primary_datacenter_does_not_confirm_the_loss_of_a_local_token() {
+    let primary = Guarded::with_flags(&["-hcl=primary_datacenter = \"dc1\""]);
+    let rules = |rules: &str| json!({"Name": "api", "Rules": rules});
+    let policy = text(&primary.manage("PUT", "acl/policy", &rules(READ_CATALOG)), "ID");
+    let snapshot = save(&primary);
+    let settings = format!(
+        r#"-hcl=primary_datacenter = "dc1" acl {{ enabled = true default_policy = "deny"
+            enable_token_replication = true tokens {{ replication = {MANAGEMENT:?} }} }}"#
+    );
+    let join = format!("-retry-join-wan={}", primary.0.address());
+    let secondary = Agent::server(&Program::ours(), &["-datacenter=dc2", &settings, &join]);
+    let send = |line: (&str, &str), token: &str, body: &Value| {
+        let (address, headers) = (secondary.address().port(8500), [("X-Consul-Token", token)]);
+        http::request(address, line.0, line.1, &headers, body.to_string().as_bytes())
+    };
+    let token = eventually("a local token", LIMIT, || {
+        let body = json!({"Local": true, "Policies": [{"ID": policy}]});
+        let response = send(("PUT", "/v1/acl/token"), MANAGEMENT, &body)?;
+        if response.status == 200 {
+            Ok(text(&response.json(), "SecretID"))
+        } else {
+            Err(response.text())
+        }
+    });
+    let expect = |status: u16, is_lost: Option<&str>| {
+        let call = json!({"Target": "api", "ClientCertURI": "spiffe://a.consul/ns/default/dc/dc2/svc/web"});
+        eventually("the verdict", LIMIT, || {
+            let response = send(("POST", "/v1/agent/connect/authorize?explain"), &token, &call)?;
+            let found = (response.status, response.header("X-Concord-Permission-Lost"));
+            (found == (status, is_lost)).then_some(()).ok_or_else(|| format!("{found:?}"))
+        });
+    };
+    let (path, granting) =
+        (format!("acl/policy/{policy}"), r#"service "api" { policy = "write" }"#);
+    primary.manage("PUT", &path, &rules(&format!("{READ_CATALOG} {granting}")));
+    expect(200, None);
+    assert_eq!(try_restore(&primary, MANAGEMENT, "&force", &snapshot).status, 200);
+    expect(403, Some("false"));
+    primary.manage("PUT", &path, &rules(r#"node_prefix "" { policy = "read" }"#));
+    expect(403, Some("true"));
+}

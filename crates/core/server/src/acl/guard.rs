@@ -318,7 +318,7 @@ impl Caller {
                     && self.allows(Resource::Intention, name, Level::Read)
             }
             ProxyPermission::AnyService => self.allows_some(Resource::Service, Level::Write),
-            ProxyPermission::MissingElsewhere => false,
+            ProxyPermission::MissingElsewhere | ProxyPermission::MissingInLinks { .. } => false,
         };
         !has_it
             && (self.accessor() == ANONYMOUS_ACCESSOR || self.permissions_index() > restore_index)

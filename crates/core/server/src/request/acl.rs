@@ -137,6 +137,13 @@ pub enum ProxyPermission {
     /// A permission that a secondary datacenter has found missing. Policies can be limited to
     /// datacenters, so the primary one only decides whether a restore explains that.
     MissingElsewhere,
+    /// The same for a local token, of which the primary datacenter only knows the links.
+    MissingInLinks {
+        /// Policies of the token.
+        policies: Vec<model::AclLink>,
+        /// Roles of the token.
+        roles: Vec<model::AclLink>,
+    },
 }
 
 /// A token with everything that grants or denies its access.

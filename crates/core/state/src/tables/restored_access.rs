@@ -265,9 +265,13 @@ impl Draft {
         }
         // New servers may have been configured with a management token that the snapshot has revoked.
         let is_foreign = !live.has_origin_of(&snapshot);
-        let kept = plan.kept_tokens.iter().filter_map(|it| live.acl.tokens.get(&key([it])));
-        for token in kept.filter(|it| !(is_foreign && snapshot.was_revoked(&it.secret_id))) {
-            self.keep_token(index, live, token, Linked::All);
+        for (ids, linked) in
+            [(&plan.kept_tokens, Linked::All), (&plan.added_tokens, Linked::Missing)]
+        {
+            let kept = ids.iter().filter_map(|it| live.acl.tokens.get(&key([it])));
+            for token in kept.filter(|it| !(is_foreign && snapshot.was_revoked(&it.secret_id))) {
+                self.keep_token(index, live, token, linked);
+            }
         }
         // An object that stays can take a revived one with it, as an auth method does its tokens.
         revoked.retain(|it| {

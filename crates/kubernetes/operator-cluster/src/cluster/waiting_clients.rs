@@ -54,11 +54,19 @@ async fn join_one(pass: &Pass<'_>, consul: &LazyClient<'_>, attempt: usize) -> a
     Ok(consul.join(&addresses[at].to_string(), false).await?)
 }
 
-/// Returns the gossip address of a pod that runs, but is not ready.
+/// Returns the advertised gossip address of a pod that runs, but is not ready. The servers only
+/// recognize a client agent by that address.
 fn waiting_address(pod: Pod) -> Option<SocketAddr> {
     let is_waiting = !is_ready(&pod) && pod.metadata.deletion_timestamp.is_none();
     let status = pod.status.filter(|it| is_waiting && it.phase.as_deref() == Some("Running"))?;
-    Some(SocketAddr::new(status.pod_ip?.parse::<IpAddr>().ok()?, PORT_SERF_LAN))
+    let ports =
+        pod.spec.iter().flat_map(|it| &it.containers).flat_map(|it| it.ports.iter().flatten());
+    let mut gossip = ports.filter(|it| it.container_port == i32::from(PORT_SERF_LAN));
+    let (ip, port) = match gossip.find_map(|it| it.host_port) {
+        Some(port) => (status.host_ip?, u16::try_from(port).ok()?),
+        None => (status.pod_ip?, PORT_SERF_LAN),
+    };
+    Some(SocketAddr::new(ip.parse::<IpAddr>().ok()?, port))
 }
 
 #[cfg(test)]
@@ -77,5 +85,14 @@ mod tests {
         };
         assert_eq!(address("Running", "False").as_deref(), Some("[fd00::1]:8301"));
         assert_eq!([address("Running", "True"), address("Failed", "False")], [None, None]);
+    }
+
+    #[test]
+    fn a_pod_that_advertises_its_node_is_joined_there() {
+        let ports = json!([{"containerPort": PORT_SERF_LAN, "hostPort": 9301}]);
+        let spec = json!({"containers": [{"name": "consul", "ports": ports}]});
+        let status = json!({"phase": "Running", "podIP": "10.1.0.5", "hostIP": "192.0.2.7"});
+        let pod = serde_json::from_value(json!({"metadata": {}, "spec": spec, "status": status}));
+        assert_eq!(waiting_address(pod.expect("a pod")), "192.0.2.7:9301".parse().ok());
     }
 }

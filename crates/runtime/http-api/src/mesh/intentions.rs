@@ -19,9 +19,6 @@ use crate::decode;
 use crate::extract::Call;
 use crate::reply::{Failure, HttpResult, Reply};
 
-/// Header with the default that a proxy enforces: `allow` or `deny`.
-const ENFORCED_DEFAULT: &str = "x-concord-default-intention";
-
 const BAD_ID: &str = "failed intention lookup: index error: UUID must be 36 characters";
 
 async fn take(call: &mut Call<'_>) -> Result<Intention, Failure> {
@@ -197,7 +194,9 @@ pub async fn matching(call: &mut Call<'_>) -> HttpResult {
         split_name(name)?;
     }
     let mut options = call.read_options()?;
-    if let Some(enforced) = call.headers.get(ENFORCED_DEFAULT).filter(|_| options.min_index > 0) {
+    if let Some(enforced) =
+        call.headers.get(crate::reply::DEFAULT_INTENTION).filter(|_| options.min_index > 0)
+    {
         Box::pin(wait_for_default(call, enforced == "allow", &mut options)).await;
     }
     let query = Query::Mesh(MeshQuery::IntentionMatch { side, names });
@@ -222,12 +221,16 @@ async fn wait_for_default(call: &Call<'_>, enforced: bool, options: &mut ReadOpt
     }
 }
 
-/// Adds to the refusal of a proxy whether the leader confirms that its token has lost the
+/// Adds to the refusal of a proxy the default, and whether the leader confirms that its token has lost the
 /// permission. Servers of an earlier version cannot say.
 async fn explain_refusal(call: &Call<'_>, failure: Failure, service: String) -> Failure {
     if failure.missing_permission().is_none() {
         return failure;
     }
+    let read = operation::caller_permissions().with(ReadOptions::default());
+    let read = call.state.backend.send("", call.token(), read).await;
+    let default = read.ok().and_then(|(meta, _)| allows_by_default(call, &meta));
+    let failure = failure.with_default_intention(default);
     let asked = operation::has_lost_permission(ProxyPermission::Service(service));
     match call.state.backend.send("", call.token(), asked).await {
         Ok(is_lost) => failure.with_lost_permission(is_lost),

@@ -16,7 +16,6 @@ use state::{Command, MigrationStep, Records};
 use tokio::sync::{RwLockWriteGuard, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::servers_first::not_stopped;
 use super::{Progress, SwitchOrder, applied};
 use crate::migrator::{Copied, failed_copy};
 use crate::server::Server;
@@ -172,24 +171,27 @@ impl Server {
             RequestError::failed(format!("{error}; Consul still owns the data"))
                 .with_reason(error.reason)
         };
-        match &order.standstill {
-            Some(found) => Box::pin(self.settle_consul(found)).await.map_err(unchanged)?,
+        if order.standstill.is_none() {
             // Most changes are copied before requests are held.
-            None => {
-                let copied = self.catch_up().await;
-                copied.and_then(|_| self.check_ready(order.is_partial)).map_err(unchanged)?;
-            }
+            let copied = self.catch_up().await;
+            copied.and_then(|_| self.check_ready(order.is_partial)).map_err(unchanged)?;
         }
         let (started, mut copies) = (Instant::now(), 0);
         let (_hold, source_index) = loop {
+            if let Some(found) = &order.standstill {
+                Box::pin(self.settle_consul(found)).await.map_err(unchanged)?;
+            }
             let (hold, copied) = Box::pin(self.copy_last(order)).await.map_err(unchanged)?;
             copies += 1;
             if self.is_unchanged(order.standstill.as_ref(), &copied).await? {
                 break (hold, copied.source_index);
             } else if copies == LAST_COPIES_MAX {
-                return Err(not_stopped("its log still grows"));
+                return Err(failed_copy("writes to Consul have not stopped: its log still grows"));
             }
         };
+        if order.standstill.is_some() {
+            self.check_timers().map_err(unchanged)?;
+        }
         let version = self.raft.reader().load().migration().unwrap_or_default().version;
         let command = Command::Migration(MigrationStep::Switch { version, source_index });
         // Requests are held until the outcome is known, or until this server is no longer the

@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use crate::migrator::{Copied, Progress, Standstill, failed_copy};
 use crate::server::Server;
 
-pub(super) fn not_stopped(cause: impl std::fmt::Display) -> RequestError {
+fn not_stopped(cause: impl std::fmt::Display) -> RequestError {
     let text = format!("writes to Consul have not stopped: {cause}");
     RequestError::failed(text).with_reason(ErrorReason::WritesNotStopped)
 }
@@ -117,6 +117,22 @@ impl Server {
         Ok(())
     }
 
+    /// Checks that the old leader will have exited before it can end a session of the copy.
+    pub(super) fn check_timers(&self) -> Result<(), RequestError> {
+        let view = self.raft.reader().view();
+        let ttls = view.sessions().filter_map(|it| model::parse_duration(&it.ttl).ok());
+        match ttls.filter(|it| !it.is_zero()).min() {
+            Some(ttl) if self.migrator.leaders.lock().may_expire(ttl, Instant::now()) => {
+                Err(failed_copy(format_args!(
+                    "the copy took so long that Consul could end sessions with a TTL of {}: stop their \
+                     programs, or move the client agents first",
+                    model::format_duration(ttl)
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Returns whether the log of Consul still ends with the copy. A new leader has some entries to
     /// write, a limit above zero also refuses a probe at times, and an admitted write can still be
     /// in progress. `before` is the result of [`Self::standstill`] when the switch began.
@@ -131,7 +147,7 @@ impl Server {
         match (before, self.standstill().await?) {
             (None, None) => Ok(true),
             (Some(_), Some(now)) if now.is_leading => Ok(now.last_index == copied.log_index),
-            (Some(_), Some(_)) => Err(not_stopped("its leader has changed")),
+            (Some(_), Some(_)) => Err(failed_copy("the leader of Consul has changed")),
             _ => Err(failed_copy("a client agent of Consul has joined or left during the switch")),
         }
     }

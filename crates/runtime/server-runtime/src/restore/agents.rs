@@ -89,8 +89,15 @@ impl<'a> Work<'a> {
     }
 }
 
-/// Returns the accessor IDs of the tokens that agents hold, and that a restore would drop or
-/// weaken.
+/// Accessor IDs of the tokens that a restore would drop or weaken.
+pub(super) struct Needed {
+    /// Tokens that agents hold.
+    pub(super) held: Vec<String>,
+    /// Tokens that an agent without a report may hold.
+    pub(super) guessed: Vec<String>,
+}
+
+/// Returns the tokens that agents need.
 ///
 /// If an agent has not reported its tokens, it may hold any token for nodes or services. Only a
 /// server of another datacenter needs one with `acl:write`.
@@ -99,7 +106,7 @@ pub(super) fn needed(
     after: &Access<'_>,
     holdings: &Holdings<'_>,
     remote: &[(String, UsedTokens)],
-) -> Vec<String> {
+) -> Needed {
     let own = holdings.used();
     let held = remote.iter().flat_map(|(_, it)| &it.digests).chain(&own.digests);
     let held = BTreeSet::from_iter(held);
@@ -116,14 +123,20 @@ pub(super) fn needed(
         })
     };
     let mut work = Work::of(before.view);
-    let needed = before.tokens().filter(|token| {
-        if held.contains(&TokenDigest::of(&token.secret_id)) {
-            before.drops(after, token) || work.suffers(before, after, token)
-        } else {
-            before.drops(after, token) && may_be_held(token)
-        }
-    });
-    needed.map(|it| it.accessor_id.clone()).collect()
+    let (held, others): (Vec<_>, Vec<_>) =
+        before.tokens().partition(|it| held.contains(&TokenDigest::of(&it.secret_id)));
+    let held =
+        held.into_iter().filter(|it| before.drops(after, it) || work.suffers(before, after, it));
+    let guessed = others.into_iter().filter(|it| before.drops(after, it) && may_be_held(it));
+    let accessor = |it: &AclToken| it.accessor_id.clone();
+    Needed { held: held.map(accessor).collect(), guessed: guessed.map(accessor).collect() }
+}
+
+/// Returns the accessor IDs of the dropped tokens that prepared queries still lend to their callers.
+pub(super) fn of_queries(before: &Access<'_>, after: &Access<'_>) -> BTreeSet<String> {
+    let lending = after.view.prepared_queries().filter(|it| !it.token.secret().is_empty());
+    let lent = lending.filter_map(|it| before.view.acl_token_by_secret(&it.token));
+    lent.filter(|it| before.drops(after, it)).map(|it| it.accessor_id.clone()).collect()
 }
 
 /// Accessor IDs of the tokens that stop working, by the node of their agent.

@@ -124,7 +124,8 @@ impl Planner {
         revoked.truncate(REPORTED_MAX);
         revoked_settings.truncate(REPORTED_MAX);
         unreported.truncate(UNREPORTED_MAX);
-        let kept = plan.kept_tokens.iter().filter_map(|it| live.reported_token(it));
+        let kept = plan.kept_tokens.iter().chain(&plan.added_tokens);
+        let kept = kept.filter_map(|it| live.reported_token(it));
         let report = RestoreReport {
             revoked,
             revoked_settings,
@@ -174,6 +175,7 @@ impl Planner {
         revoked: &[ReportedObject],
     ) -> Result<(), RequestError> {
         plan.retained.clear();
+        plan.kept_tokens.append(&mut plan.added_tokens);
         if plan.revives {
             return Ok(());
         }
@@ -194,7 +196,7 @@ impl Planner {
         )))
     }
 
-    /// Adds the tokens of the caller and of the agents to a plan. Returns the agents and
+    /// Adds the tokens of the caller, the agents and the queries to a plan. Returns the agents and
     /// datacenters whose tokens had to be guessed.
     fn keep_tokens(
         &self,
@@ -221,19 +223,27 @@ impl Planner {
         let seen = self.agent_tokens.all();
         let holdings = Holdings::of(live, &seen);
         let lockout = || Lockout::find(&before, &after, &seen, &holdings);
-        match self.options.agent_tokens {
-            AgentTokens::Require => lockout().refuse().map(|()| Vec::new()),
+        let mut added = agents::of_queries(&before, &after);
+        let unreported = match self.options.agent_tokens {
+            AgentTokens::Require => lockout().refuse().map(|()| Vec::new())?,
             AgentTokens::Keep => {
                 let mut tokens = lockout().into_tokens();
-                tokens.extend(agents::needed(&before, &after, &holdings, &self.remote_tokens));
+                let needed = agents::needed(&before, &after, &holdings, &self.remote_tokens);
+                tokens.extend(needed.held);
+                added.extend(needed.guessed);
                 tokens.retain(|it| !plan.kept_tokens.contains(it));
                 plan.kept_tokens.extend(tokens);
                 let datacenters = self.remote_tokens.iter().filter(|(_, it)| !it.is_complete);
                 let datacenters = datacenters.map(|(name, _)| format!("datacenter {name}"));
-                Ok(datacenters.chain(holdings.unreported.iter().map(|it| it.to_string())).collect())
+                datacenters.chain(holdings.unreported.iter().map(|it| it.to_string())).collect()
             }
-            AgentTokens::Drop => Ok(Vec::new()),
+            AgentTokens::Drop => Vec::new(),
+        };
+        for kept in &plan.kept_tokens {
+            added.remove(kept);
         }
+        plan.added_tokens.extend(added);
+        Ok(unreported)
     }
 }
 
