@@ -99,10 +99,10 @@ impl Data {
         self.writes.lock().retain(|_, time| *time < since);
     }
 
-    /// Compares each agent with what is acknowledged.
-    pub(super) fn verify(&self, scene: &Scene) -> Vec<Failure> {
-        let (writes, instances) = (self.acknowledged(), self.instances.lock().clone());
-        let mut failures = scene.at_each_agent(Check::Writes, |it| has_keys(scene, it, &writes));
+    /// Compares each agent with the registrations, and with some acknowledged writes.
+    pub(super) fn verify(&self, scene: &Scene, writes: &[u64]) -> Vec<Failure> {
+        let instances = self.instances.lock().clone();
+        let mut failures = scene.at_each_agent(Check::Writes, |it| has_keys(scene, it, writes));
         failures.extend(scene.at_each_agent(Check::Registrations, |host| {
             self.has_instances(scene, host, &instances)
         }));

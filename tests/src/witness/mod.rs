@@ -82,7 +82,8 @@ impl Witness {
             access: Access::start(&scene),
             observed: Vec::new(),
             round: 0,
-            patience: Duration::from_secs(90),
+            // After a restore, an agent of Consul waits for its next anti-entropy run.
+            patience: Duration::from_secs(150),
             scene,
         };
         diagnosis::start(&witness.scene);
@@ -179,7 +180,7 @@ impl Witness {
             return Ok(());
         }
         // A refused address stays in the diagnosis for two minutes.
-        let deadline = Instant::now() + self.patience + Duration::from_secs(60);
+        let deadline = Instant::now() + self.patience;
         loop {
             match diagnosis::is_green(&self.scene, self.scene.steady()) {
                 Err(_) if Instant::now() < deadline => std::thread::sleep(2 * PAUSE),
@@ -215,6 +216,8 @@ impl Witness {
     fn settle(&mut self) -> Vec<Failure> {
         self.round += 1;
         let (scene, deadline) = (&self.scene, Instant::now() + self.patience);
+        // A server may lag, so the writes after this moment are left to the next verification.
+        let writes = self.acknowledged();
         let mut is_announced = false;
         loop {
             let is_last = Instant::now() >= deadline;
@@ -223,7 +226,7 @@ impl Witness {
             // The other checks cost more, so they wait for the first.
             if failures.is_empty() || is_last {
                 failures.extend(self.locks.iter().filter_map(|lock| lock.verify(scene)));
-                failures.extend(self.data.verify(scene));
+                failures.extend(self.data.verify(scene, &writes));
                 failures.extend(self.access.verify(scene));
             }
             if failures.is_empty() || is_last {

@@ -11,6 +11,7 @@ use crate::site::{Admin, CLIENTS, Excuse, GOSSIP, NEEDS_CONSUL, PRODUCTION, RUNB
 const PAGE: &str = "docs/operations/migrating.md";
 const MOVED: Excuse =
     Excuse(Check::Requests, PAGE, "lose their connections to the agent once, and must retry");
+const CRITICAL: Excuse = Excuse(Check::Dns, PAGE, "its checks may start in the critical state");
 const JOIN_NEW: &str = r#"sed -i '/^retry_join/s/]/, "10.0.0.4", "10.0.0.5", "10.0.0.6"]/'"#;
 const LEAVE_OLD: &str = r#"sed -i '/^retry_join/s/=.*/= ["10.0.0.4", "10.0.0.5", "10.0.0.6"]/'"#;
 const JOIN_OLD: &str = r#"sed -i '/^retry_join/s/=.*/= ["10.0.0.1", "10.0.0.2", "10.0.0.3"]/'"#;
@@ -47,7 +48,9 @@ fn install_new_servers(site: &mut Site, settings: &str) -> [Host; 3] {
 fn follow(site: &mut Site, settings: &str) {
     let hosts = install_new_servers(site, settings);
     let copy = [("OLD-SERVER", "10.0.0.1"), ("/etc/consul.d", "$MACHINES/10.0.0.4/etc/consul.d")];
-    site.admin.follow_unmarked(PAGE, "1. Plan", &copy);
+    // With the servers first, the plan has a blocker: the agents that run proxies.
+    let blocker = [copy[0], (copy[1].0, "$MACHINES/10.0.0.4/etc/consul.d; test $? = 2")];
+    site.admin.follow_unmarked(PAGE, "1. Plan", if settings.is_empty() { &copy } else { &blocker });
     site.run(
         r#"for m in $NEW_SERVERS; do ssh $m 'cat > /etc/consul.d/migration.hcl' <<END; done
 migration {
@@ -134,7 +137,7 @@ fn the_client_agents_move_first() {
 #[ignore = "needs root, and Consul in CONCORD_ORACLE"]
 fn a_migration_is_aborted() {
     let mut site = build();
-    site.change("Going back before the switch", &[MOVED], |site| {
+    site.change("Going back before the switch", &[MOVED, CRITICAL], |site| {
         follow(site, "");
         replace(site, "consul", "$BACKEND $CALLER");
         site.witness.await_writes(50);
@@ -197,6 +200,6 @@ fn the_servers_move_first() {
     });
     let window = Excuse(Check::Requests, PAGE, "going back needs a maintenance window");
     let stop = Excuse(Check::Writes, PAGE, "Stop all programs that write to the cluster");
-    site.change("Going back after the switch", &[window, stop], go_back);
+    site.change("Going back after the switch", &[window, stop, CRITICAL], go_back);
     site.finish();
 }

@@ -100,7 +100,8 @@ pub(crate) async fn forward(call: &mut Call<'_>, head: &Parts) -> Result<Option<
     let request = Forwarded {
         method,
         path,
-        query: call.query.pairs().map(pair).collect(),
+        // Consul's cache keeps answering a token after its deletion.
+        query: call.query.pairs().filter(|(name, _)| *name != "cached").map(pair).collect(),
         min_index,
         wait_ms,
         body,
