@@ -248,7 +248,12 @@ fn follow(parsed: &Parsed) -> Outcome {
                     "copying the state of Consul".to_owned()
                 }
                 Ok(status) => status.last_error,
-                Err(client::Error::Status { body, reason: ErrorReason::AwaitingCopy, .. }) => body,
+                // Servers that have just started have no leader yet.
+                Err(client::Error::Status {
+                    body,
+                    reason: ErrorReason::AwaitingCopy | ErrorReason::NoLeader,
+                    ..
+                }) => body,
                 Err(client::Error::Status { body, .. }) => return Err(failure(body)),
                 Err(other) => return Err(failure(other)),
             };

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use tests::guides::{production_step, split_before};
 use tests::witness::CACHE_EXPIRY;
 
 use crate::site::{NO_LEADER, Setup, Site};
@@ -108,6 +109,10 @@ fn damaged_emptied_and_exchanged_directories_are_repaired() {
             "for n in 2 3; do ssh 10.0.0.$n tar -xf $PWD/$((5 - n)).tar -C /var/lib/consul; done",
         );
         site.until("at_once '10.0.0.2 10.0.0.3' 'systemctl start consul' && await_spare");
+        let tokens = production_step(3, &[]);
+        for machine in [2, 3] {
+            site.admin.follow_on(machine, &split_before(&tokens, "new_token()").1[..2]);
+        }
     });
     site.finish();
 }

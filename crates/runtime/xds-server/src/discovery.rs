@@ -144,7 +144,7 @@ pub(crate) fn serve(
         };
         if let Some(responses) = grpc::accept(respond) {
             let requests = Requests::new(inbox, &account);
-            stream::serve(shared, token, is_default, account, admits_new, requests, responses)
+            stream::serve(shared, token, is_default, account, admits_new, (requests, responses))
                 .await;
         }
     }

@@ -50,8 +50,7 @@ pub(crate) async fn serve(
     is_default: bool,
     account: Account,
     admits_new: bool,
-    requests: Requests,
-    mut responses: Responses,
+    (requests, mut responses): (Requests, Responses),
 ) {
     let used = is_default.then(|| token.clone());
     let ended = tokio::select! {
