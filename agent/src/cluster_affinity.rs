@@ -49,8 +49,8 @@ const DATA_IDS_MAX: usize = 4;
 
 /// Reason why an agent waits, and the ways to end that.
 const OBSTACLE: &str = "the running servers are not known to have the data of this agent's cluster, \
-    so this agent waits. Restore a snapshot there, or use them as they are: run `consul join` on this \
-    agent with the address of a server, or on a server with the address of this agent";
+    so this agent waits. Restore a snapshot there, or use them as they are: run `consul join` on a \
+    server with the address of this agent";
 
 /// Servers by the ID of the cluster that they announce.
 type Clusters = BTreeMap<Option<String>, Vec<KnownServer>>;

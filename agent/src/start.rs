@@ -21,6 +21,7 @@ use client::tls::TlsSettings;
 use config::Config;
 use http_api::control::ControlHandle;
 use http_api::{AgentContext, HttpState};
+use inspection::Inspector;
 use local::events::Events;
 use local::remote_exec::RemoteExec;
 use local::watch::run::{ReadyWatch, Watches};
@@ -42,6 +43,7 @@ use tokio::time::Instant;
 use verdict::reload::ReloadReport;
 use xds_server::ServerList;
 
+use crate::agent_info::Handles;
 use crate::auto_config::{self, AutoConfigResult};
 use crate::cluster_affinity::ClusterAffinity;
 use crate::joining::{self, Belonging};
@@ -201,20 +203,9 @@ pub(crate) async fn start(
     let server_list =
         config.server.then(|| server_list::start(&tasks, &directory, &lan, wan.clone()));
     let client_data_dir = config.data_dir.clone().filter(|_| !config.server);
-    let handles = agent_info::Handles {
-        local: &local,
-        sharing,
-        inspector: inspection::Inspector {
-            lan: lan.clone(),
-            connections,
-            directory,
-            client_data_dir,
-        },
-        wan: wan.clone(),
-        events,
-        raft,
-        control,
-    };
+    let inspector = Inspector { lan: lan.clone(), connections, directory, client_data_dir };
+    let handles =
+        Handles { local: &local, sharing, inspector, wan: wan.clone(), events, raft, control };
     let context = agent_info::context(&config, debug_config, handles);
     let debug_config = context.debug_config.clone();
     start_coordinate_updates(&config, &tasks, &lan, &backend, &tokens);

@@ -96,9 +96,9 @@ impl Renewer {
         let due = async {
             // The first request returns immediately.
             if is_first {
-                sleep(WAIT).await
+                sleep(WAIT).await;
             } else {
-                self.renewal.due(SystemTime::now, &Notify::new()).await
+                self.renewal.due(SystemTime::now, &Notify::new()).await;
             }
         };
         let known = tokio::select! {

@@ -308,18 +308,8 @@ pub fn restore(backup: state::Snapshot, slowness: u32) {
     world::on_machine(leader, move || {
         if let Some(service) = world::with(|world| world.service(leader)) {
             tokio::spawn(async move {
-                done.send(
-                    service
-                        .0
-                        .raft()
-                        .restore(
-                            backup,
-                            0,
-                            Some(state::RestorePlan::default()),
-                            std::sync::Weak::new(),
-                        )
-                        .await,
-                )
+                let plan = std::future::ready(Ok(Some(state::RestorePlan::default())));
+                done.send(service.0.raft().restore(backup, 0, plan, std::sync::Weak::new()).await)
             });
         }
     });

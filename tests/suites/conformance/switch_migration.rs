@@ -21,7 +21,7 @@ const LOCKS: usize = 5;
 const TTL: &str = r#""TTL":"10s""#;
 
 /// Damage of one or more switches.
-#[derive(Debug, Default, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct Damage {
     failed_switches: usize,
     lost_locks: usize,
@@ -30,7 +30,7 @@ struct Damage {
     revived_sessions: usize,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Figures {
     damage: Damage,
     writes: usize,

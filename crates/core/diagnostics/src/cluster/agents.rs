@@ -92,8 +92,8 @@ pub(super) fn gossip_keys(evidence: &Evidence) -> Vec<Finding> {
 }
 
 pub(super) fn certificates(evidence: &Evidence) -> Vec<Finding> {
-    let remedy =
-        "Give both sides valid certificates from an authority in the ca_file of the other side.";
+    let remedy = "Give both sides valid certificates from an authority in the ca_file of the other side. \
+        With auto_encrypt and rebuilt servers, restore a snapshot, or give the agent a new token and restart it.";
     let mut findings = refusals(evidence, RefusalKind::Tls, "refused the RPC connections", remedy);
     for report in &evidence.reports {
         for certificate in &report.certificates {

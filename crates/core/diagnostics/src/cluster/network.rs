@@ -19,7 +19,8 @@ const PORTS: [(Port, &str, &str); 3] = [
     (
         Port::Rpc,
         "RPC",
-        "If the error names a certificate, replace that certificate or ca_file. Otherwise, check that the \
+        "If the error names a certificate, replace that certificate or ca_file; rebuilt servers only accept \
+         certificates from auto_encrypt after a restore. Otherwise, check that the \
          server runs and does not hang, and allow TCP to ports.server (8300) from all agents.",
     ),
     (
