@@ -238,7 +238,12 @@ async fn a_stop_withdraws_all_tags() {
     for tokens in [1, 2000] {
         let (local, tagged) = (with_tags(2000, tokens).await, Arc::default());
         let servers = slow_servers(Arc::clone(&tagged));
-        let task = tokio::spawn(sync::run(Arc::clone(&local), servers, Box::new(|| 1), Default::default()));
+        let task = tokio::spawn(sync::run(
+            Arc::clone(&local),
+            servers,
+            Box::new(|| 1),
+            Default::default(),
+        ));
         let count = || tagged.lock().values().filter(|it| **it).count();
         while count() < 2000 {
             tokio::time::sleep(Duration::from_secs(1)).await;
