@@ -1,12 +1,12 @@
 # shellcheck shell=bash
-# shellcheck disable=SC2029 # the commands for other machines are meant to expand here
+# shellcheck disable=SC2029,SC2087 # the commands for other machines are meant to expand here
 # The machines and programs that the procedures assume, and the steps that several of them share.
 
 # shellcheck source=/dev/null
 . "$REPOSITORY/tests/suites/cluster/guides/machines.sh"
 
 # The machines of the witness's application. LEGACY runs Consul.
-CALLER=10.0.0.8 BACKEND=10.0.0.7 LEGACY=10.0.0.13
+export CALLER=10.0.0.8 BACKEND=10.0.0.7 LEGACY=10.0.0.13
 
 # Starts a program as a unit: MACHINE UNIT COMMAND [LINE OF THE UNIT]
 add_unit() {
