@@ -129,6 +129,7 @@ fn a_cache_without_a_majority_reports_its_age_and_follows_a_rebuilt_cluster() {
     std::fs::remove_dir_all(server.data_dir().join("raft")).unwrap();
     server.restart();
     register(&server, "192.0.2.3");
+    client.put(&format!("/v1/agent/join/{}", server.address()), "");
     cached(&client, "192.0.2.3", "true");
 }
 

@@ -190,8 +190,9 @@ fn a_join_of_a_client_agent_waits_until_the_new_servers_have_a_cluster() {
     leave(&mut old);
     let start = |name| Agent::start(&Program::ours(), &["-server", "-bootstrap-expect=2", name]);
     let (first, second) = (start("-node=first"), start("-node=second"));
+    first.request_with_retry("GET", "/v1/agent/self", b"");
     client.put(&format!("/v1/agent/join/{}", first.address()), "");
-    second.put(&format!("/v1/agent/join/{}", first.address()), "");
+    second.put_with_retry(&format!("/v1/agent/join/{}", first.address()), "");
     first.wait_for_leader();
     wait_for_service(&first);
 }

@@ -523,10 +523,12 @@ fn one_subscription_keeps_views_current_while_no_caller_reads_them() {
         follow(&datacenter, &client, path, token);
     }
     let server = &datacenter.servers[0];
-    wait_for_metric(server, SUBSCRIBED, 3);
+    let updates = |kind: &str| metric(&client, &format!("client_view_{kind}"));
+    // The agent also watches the token with which this reads its metrics.
+    assert_eq!(updates("differences"), 0);
+    wait_for_metric(server, SUBSCRIBED, 3 + 1);
     assert_eq!(metric(server, "rpc_subscriptions"), 1);
 
-    let updates = |kind: &str| metric(&client, &format!("client_view_{kind}"));
     let all_updates = || updates("differences") + updates("resets") + updates("resumes");
     let expect_updates = |count, change: &dyn Fn()| {
         let expected = all_updates() + count;
@@ -541,7 +543,7 @@ fn one_subscription_keeps_views_current_while_no_caller_reads_them() {
     expect_updates(3, &|| drop(datacenter.manage("PUT", "snapshot", &snapshot)));
     expect_updates(3, &|| drop(datacenter.put(&datacenter.policy, &policy(&[0, 1]))));
     datacenter.manage("DELETE", &format!("acl/token/{accessor}"), b"");
-    wait_for_metric(server, SUBSCRIBED, 2);
+    wait_for_metric(server, SUBSCRIBED, 2 + 1);
     expect_updates(2, &|| datacenter.write(&[3], 0));
 
     datacenter.servers[0].kill();
@@ -552,7 +554,7 @@ fn one_subscription_keeps_views_current_while_no_caller_reads_them() {
 
     datacenter.servers[0].restart();
     datacenter.servers[0].wait_until_registered(&format!("n1?token={ROOT}"));
-    wait_for_metric(&datacenter.servers[0], SUBSCRIBED, 2);
+    wait_for_metric(&datacenter.servers[0], SUBSCRIBED, 2 + 1);
     expect_updates(2, &|| datacenter.write(&[3], 1));
 }
 

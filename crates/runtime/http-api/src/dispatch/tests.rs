@@ -5,6 +5,7 @@ use backend::transfer::{Piece, Pull, Push};
 use backend::{Backend, Pending, RequestHandler};
 use model::{ServerId, Token};
 use server::acl::Caller;
+use server::request::acl::AclQuery;
 use server::request::{self as rpc, Action, RequestError};
 
 use super::*;
@@ -168,6 +169,10 @@ async fn http_and_rpc_agree_on_priority() {
             let handled = api.handle(Request::from_parts(head, body));
             drop(futures::FutureExt::now_or_never(tokio::task::unconstrained(handled)));
             let Some(action) = recorder.0.lock().take() else { continue };
+            // The resolution of the token has its own priority, whatever the route is.
+            if matches!(action, Action::Read(_, rpc::Query::Acl(AclQuery::CallerPermissions))) {
+                continue;
+            }
             // The servers do not receive these parameters with a request about the cluster.
             if matches!(action, Action::Cluster(_))
                 && (query.contains("index") || query == "expanded")

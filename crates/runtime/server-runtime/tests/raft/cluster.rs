@@ -348,8 +348,9 @@ async fn no_change_of_the_voters_costs_the_majority() {
     cluster.servers.remove((leader + 1) % 3).stop().await;
     let leader = cluster.leader().await;
     let (raft, follower) = (&cluster.servers[leader].raft, cluster.servers[1 - leader].id);
-    for change in [raft.promote(fourth.id).await, raft.demote(follower).await] {
-        assert!(format!("{change:?}").contains("no majority"), "{change:?}");
+    let changes = [raft.promote(fourth.id).await, raft.demote(follower).await];
+    for (change, cause) in changes.iter().zip(["does not respond", "no majority"]) {
+        assert!(format!("{change:?}").contains(cause), "{change:?}");
     }
     put(&cluster.servers[leader].backend, "a", "1").await.unwrap();
 }
