@@ -248,7 +248,8 @@ fn a_proxy_that_a_restore_keeps_open_follows_a_denying_default() {
     register(&agent, "api", 5000, 21000, &[]);
     register(&agent, "web", 81, 21010, &[("api", 9000)]);
     // The token only works through the default policy.
-    let [_, token] = create_token(&agent, ["other", "unrelated"]);
+    let [accessor, token] = create_token(&agent, ["api", "web"]);
+    grant(&agent, &accessor, &[]);
     let snapshot = agent.request_with_retry("GET", "/v1/snapshot", b"").body;
     assert_eq!(agent.request_with_retry("PUT", "/v1/snapshot", &snapshot).status, 200);
     let _proxies = [&["-sidecar-for", "api", "-token", &token][..], &["-sidecar-for", "web"]]
