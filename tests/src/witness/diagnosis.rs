@@ -28,7 +28,9 @@ pub(super) fn is_green(scene: &Scene, host: &Host) -> Result<(), String> {
         .map_err(|_| String::from_utf8_lossy(&output.stderr).into_owned())?;
     let findings = diagnosis.findings.iter();
     let problems = findings.filter(|it| it.status != Severity::Passing && it.topic != "versions");
-    let causes = Vec::from_iter(problems.map(|it| it.cause.as_str()));
+    let mut causes = Vec::from_iter(problems.map(|it| it.cause.as_str()));
+    // Consul 1.8 calls this method for a moment after its start.
+    causes.retain(|it| !it.contains("ACL.GetPolicy"));
     if causes.is_empty() { Ok(()) } else { Err(causes.join("; ")) }
 }
 

@@ -57,7 +57,12 @@ impl Scene {
     /// Sends a request of the application. An outage can make it fail, but nothing may refuse it.
     pub(super) fn request(&self, host: &Host, line: &str, body: &str) -> Result<Response, String> {
         let response = host.request(&self.token, line, body)?;
-        if response.status == 403 {
+        // An agent that has just started denies its own endpoints until it reaches a server.
+        let is_cut_off = || {
+            line.contains("/v1/agent/")
+                && (response.text().contains("cannot verify the token") || host.is_consul())
+        };
+        if response.status == 403 && !is_cut_off() {
             self.violation(Check::Allowed, host, &format!("{line}: {}", response.text().trim()));
         }
         Ok(response)

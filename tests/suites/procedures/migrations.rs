@@ -87,6 +87,11 @@ fn remove_old_servers(site: &mut Site) {
     site.until("! grep 'server-[123]' <(consul members)");
     site.run(&format!("{LEAVE_OLD} $MACHINES/10.0.0.{{4,5,6,7,8,13}}/etc/consul.d/consul.hcl"));
     site.run(r#"in_turn "$SERVERS" 'rm /etc/consul.d/migration.hcl && systemctl restart consul'"#);
+    // A server that has restarted can have learned about them again.
+    site.run(
+        "for name in $(consul members | awk '/^server-[123] / { print $1 }'); do
+         consul force-leave -prune $name; done",
+    );
 }
 
 /// Follows "Going back", for the time after the switch.
