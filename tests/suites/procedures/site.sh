@@ -98,9 +98,10 @@ service {
   connect { sidecar_service { proxy { ${4:-} } } }
 }
 END
-        ssh "$1" "systemctl reload consul
-            until curl -fso /dev/null -H 'X-Consul-Token: $token' localhost:8500/v1/agent/service/$2-sidecar-proxy
-            do sleep 0.2; ((SECONDS < 30)) || exit; done" &&
+        # An agent of Consul that has just started can miss the signal.
+        ssh "$1" "until systemctl reload consul && sleep 1 &&
+            curl -fso /dev/null -H 'X-Consul-Token: $token' localhost:8500/v1/agent/service/$2-sidecar-proxy
+            do ((SECONDS < 30)) || exit; done" &&
         add_unit "$1" "$2-proxy" "consul connect proxy -sidecar-for=$2 -token-file=/etc/$2.token"
 }
 
